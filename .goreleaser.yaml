@@ -10,7 +10,7 @@ builds:
     id: ramd-amd64
     main: ./cmd/ramd
     binary: ramd
-    tool: .ci/go-libzstd.sh
+    tool: .ci/build/go-libzstd.sh
     targets: [linux_amd64]
     skip: '{{ not (contains .Env.ARCHITECTURES "amd64") }}'
     ldflags: ["{{ .Env.RAM_LDFLAGS }}"]

@@ -43,8 +43,8 @@ DURATION     = 10s
 LASTING      = 1m
 OUT          = examples/images
 
-# The binaries are static; only the race detector and .ci/go-libzstd.sh use cgo. By default, a race-enabled process
-# sleeps for a second at exit.
+# The binaries are static; only the race detector and .ci/build/go-libzstd.sh use cgo. By default, a race-enabled
+# process sleeps for a second at exit.
 export CGO_ENABLED := $(if $(filter -race,$(FLAGS)),1,0)
 export GORACE      := atexit_sleep_ms=0 $(GORACE)
 
@@ -96,7 +96,7 @@ PACKAGE_VERSION = $(subst -,~,$(VERSION:v%=%))$(if $(filter %-dev,$(VERSION)),$(
 # amd64 and arm64 are for Linux. macos selects ramctrl for both architectures of macOS.
 ARCHITECTURES   = amd64 arm64 macos
 GORELEASER      = ARCHITECTURES='$(ARCHITECTURES)' PACKAGE_VERSION='$(PACKAGE_VERSION)' DATE='$(DATE)' \
-                  RAM_LDFLAGS='$(LDFLAGS)' .ci/goreleaser.sh
+                  RAM_LDFLAGS='$(LDFLAGS)' .ci/build/goreleaser.sh
 
 .PHONY: packages
 packages: manuals ## deb and rpm packages, archives and an apt repository for $(ARCHITECTURES), in bin/packages
@@ -108,7 +108,7 @@ packages: manuals ## deb and rpm packages, archives and an apt repository for $(
 .PHONY: release
 release: manuals
 	@[ '$(VERSION)' = '$(SOURCE_VERSION)' ] || { echo 'release: the source has version $(SOURCE_VERSION); see testscripts/release/README.md' >&2; exit 1; }
-	@.ci/release-check.sh verify HEAD
+	@.ci/release/check.sh verify HEAD
 	@$(GORELEASER) release --clean
 
 .PHONY: manuals
@@ -120,8 +120,8 @@ manuals:
 
 .PHONY: docs
 docs: ## a searchable site of the Markdown files, in bin/docs; fails on a broken link or anchor
-	@.ci/prerequisites.sh --docs
-	@PYTHONDONTWRITEBYTECODE=1 mkdocs build --strict --config-file .ci/mkdocs.yml
+	@.ci/install/prerequisites.sh --docs
+	@PYTHONDONTWRITEBYTECODE=1 mkdocs build --strict --config-file .ci/docs/mkdocs.yml
 	@echo 'built bin/docs; to read it, run: python3 -m http.server --bind 127.0.0.1 --directory bin/docs'
 
 .PHONY: demo
@@ -153,15 +153,15 @@ test-integration: ## the other tests of each commit (root); AREA selects among c
 
 .PHONY: release-check
 release-check: ## every test and check on one frozen commit, with a record (root); it resumes, and PART selects parts
-	@set -f; [ -z '$(REPEAT)' ] || .ci/release-check.sh repeat $(REPEAT)
-	@set -f; .ci/release-check.sh run $(PART)
+	@set -f; [ -z '$(REPEAT)' ] || .ci/release/check.sh repeat $(REPEAT)
+	@set -f; .ci/release/check.sh run $(PART)
 
 .PHONY: coverage coverage-counts
 coverage: coverage-counts ## the tests of AREA, with the nightly ones, and their coverage in testscripts/coverage.md (root)
-	@.ci/coverage.sh report
+	@.ci/test/coverage.sh report
 
 coverage-counts:
-	@.ci/coverage.sh count $(AREA)
+	@.ci/test/coverage.sh count $(AREA)
 
 # Packages without goroutines do not need the race detector.
 PURE = ./reconcile/planner ./reconcile/backups ./reconcile/failover ./reconcile/sim ./reconcile/state \
@@ -178,7 +178,7 @@ CLUSTER_TESTS   = $(filter-out %/faults %/stores, \
 # -parallel 6, the last package still fills the slots while two of its tests run without one.
 integration-clusters: integration-prerequisites
 	@[ -n '$(firstword $(CLUSTER_TESTS))' ] || { echo 'test-integration: PKG has no cluster tests; set AREA' >&2; exit 1; }
-	@postgres=$$(.ci/postgres.sh); \
+	@postgres=$$(.ci/install/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- -skip '^TestMainPath' \
 	  $(TESTFLAGS) -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' $(CLUSTER_TESTS)
 
@@ -191,7 +191,7 @@ CONCURRENT = ./raftstore ./reconcile/agent ./reconcile/leader ./pg/guard ./pg/wa
 RACE       = $(if $(RAM_TEST_NIGHTLY)$(filter-out ./...,$(PKG)),$(PACKAGES),$(shell go list $(CONCURRENT)))
 
 integration-packages: integration-prerequisites
-	@postgres=$$(.ci/postgres.sh); packages='$(filter-out $(RACE),$(PACKAGES))'; \
+	@postgres=$$(.ci/install/postgres.sh); packages='$(filter-out $(RACE),$(PACKAGES))'; \
 	  [ -z "$$packages" ] || RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -after '$(USES_RECORD)' -- \
 	  $(TESTFLAGS) -run '$(RUN)' -- $$packages
 
@@ -200,25 +200,25 @@ SDKS       = github.com/aws github.com/Azure github.com/AzureAD cloud.google.com
 RACE_FLAGS = -race $(foreach sdk,$(SDKS),-gcflags='$(sdk)/...=-N -l -dwarf=false')
 
 integration-race: integration-prerequisites
-	@postgres=$$(.ci/postgres.sh); \
+	@postgres=$$(.ci/install/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- $(RACE_FLAGS) $(TESTFLAGS) -run '$(RUN)' $(RACE)
 	@CGO_ENABLED=1 go test -tags libzstd $(TESTFLAGS) -run '$(RUN)' ./pg/backup/zstdenc
 
 integration-stores:
-	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores
+	@path=$$(.ci/install/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores
 
 integration-faults: integration-prerequisites
-	@postgres=$$(.ci/postgres.sh); \
+	@postgres=$$(.ci/install/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
 
 # No release of Debian has PostgreSQL 14, which pgx no longer tests.
 integration-versions: integration-prerequisites
-	@RUN='$(filter-out .,$(RUN))' .ci/versions.sh
-	@postgres=$$(.ci/postgres.sh 14.23); [ -z "$$postgres" ] || [ '$(RUN)' != . ] || \
+	@RUN='$(filter-out .,$(RUN))' .ci/test/versions.sh
+	@postgres=$$(.ci/install/postgres.sh 14.23); [ -z "$$postgres" ] || [ '$(RUN)' != . ] || \
 	  RAM_TEST_BINDIR=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
 	    -run '^(TestOneVersion|TestOpenEqualsRestore|TestBackupEqualsBaseBackup)$$' \
 	    ./testscripts/interfaces ./testscripts/opening ./pg/backup/take
-	@[ '$(RUN)' != . ] || .ci/internals.sh
+	@[ '$(RUN)' != . ] || .ci/test/internals.sh
 
 integration-sim:
 	@packages=$$(go list $(PURE)); $(RUNTESTS) -strict -after '$(USES_RECORD)' -- $(TESTFLAGS) -run '$(RUN)' -- $$packages
@@ -232,7 +232,7 @@ integration-caches: integration-prerequisites
 	    go -C "$$source" build ./cmd/ramd ./cmd/ramctrl; rm -rf "$$source"; \
 	done
 	-@go test -count=1 -vet=off -timeout 0 ./testscripts/harness/s3server
-	-@.ci/stores.sh >/dev/null
+	-@.ci/install/stores.sh >/dev/null
 	-@CGO_ENABLED=1 go list -export -test $(RACE_FLAGS) $(RACE) >/dev/null
 
 # go tool would ignore the build flags in GOFLAGS, and so compile the standard library once more.
@@ -274,15 +274,15 @@ check-layering:
 
 check-workflows:
 	@echo 'check: actionlint'
-	@go run -modfile=.ci/tools.mod github.com/rhysd/actionlint/cmd/actionlint
+	@go run -modfile=.ci/check/tools.mod github.com/rhysd/actionlint/cmd/actionlint
 
 check-stable:
 	@echo 'check: compatibility with the latest release'
-	@.ci/stable.sh check
+	@.ci/check/stable.sh check
 
 check-pins:
 	@echo 'check: records of the pinned releases'
-	@.ci/release-check.sh verify
+	@.ci/release/check.sh verify
 
 # go mod tidy also fetches the test dependencies of dependencies. A network failure does not mean that go.mod is wrong.
 check-mod:
@@ -302,22 +302,22 @@ golden: prerequisites ## rewrite golden files; commit only differences that you 
 
 .PHONY: freeze
 freeze: ## for a release: record the API and the names that make check then protects
-	@.ci/stable.sh freeze
+	@.ci/check/stable.sh freeze
 
 .PHONY: bench
 bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt, charts in bin/images
-	@.ci/prerequisites.sh --integration || echo 'bench: only some benchmarks need these programs; continuing'
+	@.ci/install/prerequisites.sh --integration || echo 'bench: only some benchmarks need these programs; continuing'
 	@mkdir -p bin
-	@RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
+	@RAM_TEST_BINDIRS=$$(.ci/install/postgres.sh || true) \
 	  go test -run '^$$' -bench '$(BENCH)' -timeout $(TIMEOUT) -p 1 $(FLAGS) $(PKG) | tee bin/bench.txt | awk "$$READABLE"
 	@go run ./testscripts/harness/plot -out bin/images bin/bench.txt
 
 # The data is on disk, unlike that of the tests, because fsync is part of the measurements.
 .PHONY: compare
 compare: ## measure ram, Patroni and pgBackRest, and write tables and charts (root); see BENCHMARKS.md
-	@.ci/prerequisites.sh --compare
-	@.ci/go-libzstd.sh build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl
-	@peers=$$(.ci/peers.sh) && PATH=$$peers:$$PATH RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
+	@.ci/install/prerequisites.sh --compare
+	@.ci/build/go-libzstd.sh build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl
+	@peers=$$(.ci/install/peers.sh) && PATH=$$peers:$$PATH RAM_TEST_BINDIRS=$$(.ci/install/postgres.sh || true) \
 	  TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \
 	  -out '$(abspath $(OUT))' -rows '$(value ROWS)' -contenders '$(value CONTENDERS)' -runs $(RUNS) \
@@ -360,13 +360,13 @@ SOAK = -soak.hours=$(HOURS) $(SEED:%=-soak.seed=%) -soak.layout='$(LAYOUT)' -soa
 
 .PHONY: soak
 soak: integration-prerequisites ## operate and break long-lived clusters for HOURS, and check them without trusting ram (root)
-	@postgres=$$(.ci/postgres.sh); \
+	@postgres=$$(.ci/install/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults $(SOAK)
 
 .PHONY: soak-versions
 soak-versions: integration-prerequisites ## the soak on PostgreSQL 13 and 19 side by side (root)
-	@RUN='^TestSoak$$' .ci/versions.sh -soak.without=busy,new-pooler $(SOAK)
+	@RUN='^TestSoak$$' .ci/test/versions.sh -soak.without=busy,new-pooler $(SOAK)
 
 .PHONY: fmt
 fmt: build ## gofumpt for Go, ramctrl spec fmt for examples
@@ -384,11 +384,11 @@ clean: ## remove build output
 
 .PHONY: prerequisites
 prerequisites: ## install PostgreSQL and git from Debian's packages if missing, without creating a default cluster
-	@.ci/prerequisites.sh
+	@.ci/install/prerequisites.sh
 
 .PHONY: integration-prerequisites
 integration-prerequisites:
-	@.ci/prerequisites.sh --integration
+	@.ci/install/prerequisites.sh --integration
 
 # The first build downloads and compiles for a minute. Show a progress line on a terminal, and an occasional line in a
 # log. Errors pass through.

@@ -66,4 +66,4 @@ jobs:
           go-version: "1.26"
           check-latest: true
       - run: CGO_ENABLED=0 go build -o bin/ ./cmd/ramctrl
-      - run: .ci/offline.sh bin/ramctrl
+      - run: .ci/systems/offline.sh bin/ramctrl

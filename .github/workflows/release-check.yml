@@ -19,7 +19,7 @@ jobs:
       - uses: actions/checkout@v5
       - id: list
         run: |
-          echo "parts=$(.ci/release-check.sh list | jq -Rnc '[inputs] - ["arm64", "almalinux"]')" >>"$GITHUB_OUTPUT"
+          echo "parts=$(.ci/release/check.sh list | jq -Rnc '[inputs] - ["arm64", "almalinux"]')" >>"$GITHUB_OUTPUT"
 
   part:
     needs: list
@@ -74,7 +74,7 @@ jobs:
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
-      - run: .ci/platforms.sh
+      - run: .ci/systems/platforms.sh
 
   rpm:
     name: rpm package on AlmaLinux 9
@@ -89,4 +89,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/almalinux.sh
+      - run: .ci/systems/almalinux.sh

@@ -18,7 +18,7 @@ func TestStandardToolsReadObjects(t *testing.T) {
 		command := strings.Fields(commands[c.Compression])
 		if _, err := exec.LookPath(command[0]); err != nil {
 			t.Run(c.label(), func(t *testing.T) {
-				t.Skipf("needs %s: run .ci/prerequisites.sh --integration as root", command[0])
+				t.Skipf("needs %s: run .ci/install/prerequisites.sh --integration as root", command[0])
 			})
 			continue
 		}

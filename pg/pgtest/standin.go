@@ -56,7 +56,7 @@ func (s StandIn) Compile(t testing.TB, name string, manager int) {
 	headers := strings.TrimSpace(string(out))
 	_, noHeaders := os.Stat(filepath.Join(headers, "postgres.h"))
 	if _, noCompiler := exec.LookPath("gcc"); noHeaders != nil || noCompiler != nil {
-		t.Skip("needs gcc and the server's headers: run .ci/prerequisites.sh --integration as root")
+		t.Skip("needs gcc and the server's headers: run .ci/install/prerequisites.sh --integration as root")
 	}
 	// conda-forge's server needs the headers in the parent directory, and one that later C libraries have removed.
 	if err := os.WriteFile(filepath.Join(s.Dir, "xlocale.h"), nil, 0o644); err != nil {

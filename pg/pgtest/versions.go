@@ -19,8 +19,8 @@ import (
 )
 
 // BinDirOf returns the directory of the programs of a major version, for tests that need more than one. It searches the
-// directories in RAM_TEST_BINDIRS, which .ci/postgres.sh prints, and then those that distributions use. The test is
-// skipped if the version is not installed, and with -short.
+// directories in RAM_TEST_BINDIRS, which .ci/install/postgres.sh prints, and then those that distributions use. The
+// test is skipped if the version is not installed, and with -short.
 func BinDirOf(t testing.TB, major int) string {
 	t.Helper()
 	if testing.Short() {

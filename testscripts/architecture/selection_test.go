@@ -25,6 +25,22 @@ func TestThePackagesInTheMakefileExist(t *testing.T) {
 	}
 }
 
+// Most scripts run only in the release check, which would find a wrong path late.
+func TestThePathsInTheCIDirectoryExist(t *testing.T) {
+	mention := regexp.MustCompile(`\.ci/[\w./-]*\w`)
+	for _, name := range trackedFiles(t) {
+		text, err := os.ReadFile(filepath.Join("../..", name))
+		if err != nil {
+			continue // the file was deleted
+		}
+		for _, path := range mention.FindAllString(string(text), -1) {
+			if _, err := os.Stat(filepath.Join("../..", path)); err != nil {
+				t.Errorf("%s names %s, which does not exist", name, path)
+			}
+		}
+	}
+}
+
 // CI does not repeat a test that has passed with -short, unless it was skipped or has called testenv.Abridged.
 func TestShortOnlySkipsTests(t *testing.T) {
 	files := token.NewFileSet()

@@ -121,8 +121,8 @@ func (d *deployment) startKeepalived() {
 	}
 }
 
-// A driver is a client library. command runs its program in testdata, from the directory of .ci/drivers.sh; it is nil
-// for pgx, which runs in this process.
+// A driver is a client library. command runs its program in testdata, from the directory of .ci/install/drivers.sh; it
+// is nil for pgx, which runs in this process.
 type driver struct {
 	name, label string
 	command     []string

@@ -17,7 +17,7 @@ import (
 )
 
 // underSystemd gives every ramd of a cluster the environment of a systemd service. It returns a function that sets the
-// state that systemctl is-system-running prints. .ci/service.sh tests the same with a real systemd.
+// state that systemctl is-system-running prints. .ci/systems/service.sh tests the same with a real systemd.
 func underSystemd(t *testing.T, c *cluster.Cluster) (setState func(string)) {
 	t.Helper()
 	dir := t.TempDir()

@@ -115,8 +115,8 @@ func (c *Cluster) StartUpdates(scale int, routes ...*pgx.ConnConfig) (stop func(
 	}
 }
 
-// UseNewestPgBouncer makes every ramd that starts from now on run the PgBouncer of .ci/pgbouncer.sh. It skips the test
-// if that program is not available.
+// UseNewestPgBouncer makes every ramd that starts from now on run the PgBouncer of .ci/install/pgbouncer.sh. It skips
+// the test if that program is not available.
 func (c *Cluster) UseNewestPgBouncer() {
 	c.T().Helper()
 	program := testenv.Provide(c.T(), "pgbouncer")

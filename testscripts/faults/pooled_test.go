@@ -25,7 +25,7 @@ import (
 func primaryLostUnderPoolers(c *Cluster) {
 	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.T().Fatalf("%v: run .ci/prerequisites.sh --integration", err)
+		c.T().Fatalf("%v: run .ci/install/prerequisites.sh --integration", err)
 	}
 	c.UseSpec(withPoolers(c.base))
 	plan := c.Ctl("plan", c.ApplyFile(""))

@@ -17,7 +17,7 @@ import (
 func readersLoseTheirHost(c *Cluster) {
 	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
-		c.T().Fatalf("%v: run .ci/prerequisites.sh --integration", err)
+		c.T().Fatalf("%v: run .ci/install/prerequisites.sh --integration", err)
 	}
 	withPoolers := c.base
 	withPoolers.Cluster += "  pooler {\n    read_port = 6433\n  }\n"

@@ -355,7 +355,7 @@ func (s *soak) upgradeMinor(string, uint64) {
 }
 
 // upgradeMajor upgrades PostgreSQL, after the preparations that examples/guides/reference/upgrades.md requires. It
-// applies only to the versions of .ci/postgres.sh, which are installed side by side.
+// applies only to the versions of .ci/install/postgres.sh, which are installed side by side.
 func (s *soak) upgradeMajor(_ string, pick uint64) {
 	next := s.layout
 	next.version = max(oneOf(pick, 17, 18), next.version+1)

@@ -36,7 +36,7 @@ func TestSoak(t *testing.T) {
 	}
 	steps := parseOr(t, *stepsFlag, nil, parseSoakRounds)
 	run := soakRun{checks: parseOr(t, *checksFlag, checkNames(), parseChecks), keepGoing: *keepGoingFlag}
-	// .ci/versions.sh provides the programs, and no compiler.
+	// .ci/test/versions.sh provides the programs, and no compiler.
 	if os.Getenv("RAM_TEST_PROGRAMS") == "" && (steps == nil || strings.Contains(steps.String(), "upgrade-ramd")) {
 		run.nextRamd = filepath.Join(cluster.BuildNextFormat(t), "ramd")
 	}

@@ -1,5 +1,5 @@
-// Command handbook runs the blocks of a Markdown page in order, and fails if the page is stale. .ci/handbook.sh runs it
-// on examples/guides/handbook.md, in the workstation of machines with systemd.
+// Command handbook runs the blocks of a Markdown page in order, and fails if the page is stale. .ci/systems/handbook.sh
+// runs it on examples/guides/handbook.md, in the workstation of machines with systemd.
 //
 //	handbook [-update] PAGE
 //
@@ -131,7 +131,7 @@ func (r runner) compare(sh *shell, s *step) error {
 			s.output = output
 			return nil
 		}
-		return fmt.Errorf("the output differs; if that is intended, run .ci/handbook.sh -update\n%s",
+		return fmt.Errorf("the output differs; if that is intended, run .ci/systems/handbook.sh -update\n%s",
 			diff.Diff("page", []byte(s.output), "actual", []byte(output)))
 	}
 }

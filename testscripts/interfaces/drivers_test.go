@@ -27,9 +27,9 @@ const (
 // driverClient opens a new connection, and returns the result of serverQuery or a text that begins with "error:".
 type driverClient func(dsn string) string
 
-// startDriver starts a program in the directory of .ci/drivers.sh, and returns nil if it is not installed. The program
-// reads connection strings from its standard input, and writes one line for each as a driverClient does. It runs until
-// the test ends, so that a driver's cache of the hosts' roles outlives a switchover.
+// startDriver starts a program in the directory of .ci/install/drivers.sh, and returns nil if it is not installed. The
+// program reads connection strings from its standard input, and writes one line for each as a driverClient does. It
+// runs until the test ends, so that a driver's cache of the hosts' roles outlives a switchover.
 func startDriver(t *testing.T, caFile, program string, args ...string) driverClient {
 	dir := testenv.Provide(t, "drivers")
 	if _, err := os.Stat(filepath.Join(dir, program)); dir == "" || err != nil {
@@ -146,7 +146,7 @@ func TestDriversFindTheirServer(t *testing.T) {
 		for _, d := range drivers {
 			c.Part(d.name+" with primary "+primary, func(t *testing.T) {
 				if d.client == nil {
-					t.Skip("missing: .ci/drivers.sh cannot install the driver on this machine")
+					t.Skip("missing: .ci/install/drivers.sh cannot install the driver on this machine")
 				}
 				check(t, d.client, primary, d.flag, "--pooled")
 				check(t, d.client, standby, d.flag, "--read-only", "--pooled")

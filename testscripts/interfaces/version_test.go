@@ -13,7 +13,7 @@ import (
 )
 
 // TestOneVersion covers the behavior that differs most between PostgreSQL versions. CI also runs it with the oldest and
-// the newest version; see .ci/versions.sh.
+// the newest version; see .ci/test/versions.sh.
 func TestOneVersion(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: cluster.ABC}

@@ -292,7 +292,7 @@ exec '%s/postgres' "$@"
 	checkServerVersion(t, c, "15", "a")
 }
 
-// .ci/versions.sh runs this test.
+// .ci/test/versions.sh runs this test.
 func TestMajorUpgradeFrom18To19(t *testing.T) {
 	t.Parallel()
 	on18 := upgradable(t, cluster.Spec{Nodes: cluster.ABC}, 18)

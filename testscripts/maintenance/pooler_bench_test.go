@@ -106,7 +106,7 @@ func startManualPooler(b *testing.B, h cluster.ManualServer, host string, port i
 	}
 	program, err := exec.LookPath("pgbouncer")
 	if err != nil {
-		b.Fatalf("%v: run .ci/prerequisites.sh --integration", err)
+		b.Fatalf("%v: run .ci/install/prerequisites.sh --integration", err)
 	}
 	cmd := exec.Command(program, config)
 	// Linux schedules CPU time by session, and ram's pooler has its own.

@@ -30,7 +30,7 @@ type consumed struct {
 	consumers map[string]consumer // by slot
 }
 
-// newConsumed adds the consumer from npm if drivers, the directory of .ci/drivers.sh, is not empty.
+// newConsumed adds the consumer from npm if drivers, the directory of .ci/install/drivers.sh, is not empty.
 func newConsumed(t *testing.T, s cluster.Spec, drivers string) consumed {
 	c := consumed{Cluster: cluster.NewHealthy(t, s)}
 	c.Exec("a", "CREATE ROLE app LOGIN SUPERUSER")
@@ -173,7 +173,7 @@ func playTwentyRounds(t *testing.T, s cluster.Spec, drivers string) {
 	c.checkRows()
 }
 
-// The nightly run also plays this on the oldest and the newest version; see .ci/versions.sh.
+// The nightly run also plays this on the oldest and the newest version; see .ci/test/versions.sh.
 func TestLogicalConsumersForTwentyRounds(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()

@@ -15,7 +15,7 @@ const prelude = `
 gate() { "$0" "$@" >&2; }
 commit() { git add -A; git commit -qm change; }
 change() { echo changed >>"$1"; commit; }
-add_part() { echo "$*" >>.ci/release-parts; commit; }
+add_part() { echo "$*" >>.ci/release/parts; commit; }
 pin() { git rev-parse HEAD >>.ci/released/tag; }
 ran() { cat ~/ran; : >~/ran; }
 # rejects TEXT ARGUMENT... expects the script to fail with the text.
@@ -28,7 +28,7 @@ ln -s "$(type -P true)" bin/go # the real one may write to the home directory af
 PATH=~/bin:$PATH
 git init -q -b main repository
 cd repository
-mkdir -p .ci/released cmd/internal/base/buildinfo
+mkdir -p .ci/release .ci/released cmd/internal/base/buildinfo
 echo /bin/ >.gitignore
 echo 'Version = "v0.3.0"' >cmd/internal/base/buildinfo/buildinfo.go
 printf '# releases\n78efa3731139a6d589ea7c0ec6811fe7d1a39dd6\n' >.ci/released/tag
@@ -98,6 +98,10 @@ var gateCases = []struct{ name, commands, want string }{
 		ln -sf "$(type -P true)" ~/bin/docker; gate run; gate verify HEAD`, "",
 	},
 	{"only a later release needs a record", "gate verify; pin; rejects 'no record' verify", ""},
+	{
+		"the parts of 0.3.0 are found under their former name",
+		"(cd .ci; mv release/parts release-parts); commit; gate run; pin; add_part d - false; gate verify; ran", "a b c",
+	},
 	{"a record is for its code", "gate run; change main.go; pin; rejects 'other code' verify", ""},
 	{
 		"reports, a rebase and later work keep a record valid",
@@ -115,7 +119,7 @@ func TestGate(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
-	script, err := filepath.Abs("../../.ci/release-check.sh")
+	script, err := filepath.Abs("../../.ci/release/check.sh")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +142,7 @@ func TestGate(t *testing.T) {
 }
 
 func TestAReleaseNeedsTwoHoursOfSoak(t *testing.T) {
-	table, err := os.ReadFile("../../.ci/release-parts")
+	table, err := os.ReadFile("../../.ci/release/parts")
 	if err != nil {
 		t.Fatal(err)
 	}

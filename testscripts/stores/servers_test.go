@@ -49,7 +49,7 @@ var stores = []store{
 	{name: "fake-gcs-server", url: "gs://%s#%s", start: startFakeGCS, ignoresSignatures: true},
 }
 
-// program returns the path of a binary that .ci/stores.sh installs.
+// program returns the path of a binary that .ci/install/stores.sh installs.
 func program(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
@@ -59,7 +59,7 @@ func program(t *testing.T, name string) string {
 	return path
 }
 
-// condaProgram is like program, for a binary that .ci/stores.sh can install only with micromamba.
+// condaProgram is like program, for a binary that .ci/install/stores.sh can install only with micromamba.
 func condaProgram(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)

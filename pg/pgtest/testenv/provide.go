@@ -11,13 +11,13 @@ import (
 	"testing"
 )
 
-// Provide runs the script .ci/NAME.sh, which installs a dependency of the tests in a cache directory if necessary, and
+// Provide runs the script NAME.sh in .ci/install, which installs a dependency in a cache directory if necessary, and
 // returns the path that it prints. It fails the test if the installation fails. It is safe for concurrent use.
 //
 // The result is empty if the machine cannot have the dependency, and with -short, which downloads nothing.
 func Provide(t testing.TB, name string) string {
 	t.Helper()
-	// The scripts are for Debian. The root directories of .ci/versions.sh have neither apt nor a network.
+	// The scripts are for Debian. The root directories of .ci/test/versions.sh have neither apt nor a network.
 	if _, err := exec.LookPath("apt-get"); err != nil || Abridged(t) {
 		return ""
 	}
@@ -38,7 +38,7 @@ func runInstaller(name string) (string, error) {
 		return "", fmt.Errorf("find the module: %w", err)
 	}
 	var messages bytes.Buffer
-	script := exec.Command(filepath.Join(strings.TrimSpace(string(root)), ".ci", name+".sh"))
+	script := exec.Command(filepath.Join(strings.TrimSpace(string(root)), ".ci/install", name+".sh"))
 	script.Stderr = &messages
 	path, err := script.Output()
 	if err != nil {
@@ -47,8 +47,8 @@ func runInstaller(name string) (string, error) {
 	return strings.TrimSpace(string(path)), nil
 }
 
-// UseNewestPgBouncer puts the PgBouncer of .ci/pgbouncer.sh first in PATH until the test ends, and reports whether it
-// is available. Like t.Setenv, it cannot be used in a parallel test.
+// UseNewestPgBouncer puts the PgBouncer of .ci/install/pgbouncer.sh first in PATH until the test ends, and reports
+// whether it is available. Like t.Setenv, it cannot be used in a parallel test.
 func UseNewestPgBouncer(t testing.TB) bool {
 	t.Helper()
 	program := Provide(t, "pgbouncer")

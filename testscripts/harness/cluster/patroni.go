@@ -64,7 +64,7 @@ func NeedPrograms(t testing.TB, programs ...string) {
 	skipIfShort(t)
 	for _, program := range programs {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("needs %s: run .ci/prerequisites.sh --integration as root", program)
+			t.Skipf("needs %s: run .ci/install/prerequisites.sh --integration as root", program)
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Command client operates a cluster through a client that oapi-codegen generates from the OpenAPI document.
-// .ci/openapi.sh generates that code and starts the cluster.
+// .ci/test/openapi.sh generates that code and starts the cluster.
 package main
 
 import (

@@ -65,7 +65,7 @@ func TestHAProxyConfigInTheGuidesIsUpToDate(t *testing.T) {
 	}
 	t.Run("syntax", func(t *testing.T) {
 		if _, err := exec.LookPath("haproxy"); err != nil {
-			t.Skip("needs haproxy: run .ci/prerequisites.sh --integration as root")
+			t.Skip("needs haproxy: run .ci/install/prerequisites.sh --integration as root")
 		}
 		for _, file := range []string{guide, "../../../../examples/docker/haproxy.cfg"} {
 			out, err := exec.Command("haproxy", "-c", "-f", file).CombinedOutput()
@@ -224,7 +224,7 @@ func startHAProxy(t *testing.T, s *spec.Cluster) (port, readPort int) {
 		t.Skip("integration test")
 	}
 	if _, err := exec.LookPath("haproxy"); err != nil {
-		t.Skip("needs haproxy: run .ci/prerequisites.sh --integration as root")
+		t.Skip("needs haproxy: run .ci/install/prerequisites.sh --integration as root")
 	}
 	write, read := listen(t), listen(t)
 	port, readPort = portOf(write), portOf(read)

@@ -80,7 +80,7 @@ func newHost(t *testing.T) *host {
 		t.Skip("integration test")
 	}
 	if _, err := findProgram(); err != nil {
-		t.Skip("needs pgbouncer: run .ci/prerequisites.sh --integration as root")
+		t.Skip("needs pgbouncer: run .ci/install/prerequisites.sh --integration as root")
 	}
 	h := &host{T: t, server: pgtest.StartPrimary(t), pooler: spec.NewPooler()}
 	h.server.SQL(t, "CREATE ROLE app LOGIN PASSWORD 'secret'")

@@ -7,7 +7,7 @@
 # The counts of all runs on a machine add up, for each source file until it changes. make coverage runs this script, and
 # passes PKG and RUN on. See testscripts/README.md.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly module=github.com/ramhq/ram
 readonly counters=$module/testscripts/harness/coverage/counters

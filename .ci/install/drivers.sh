@@ -19,7 +19,7 @@ provide "$(name_of "${node_drivers[@]}")" from_npm "${node_drivers[@]}"
 ln -sfn "$(type -P node)" "$cache/node"
 ln -sfn "$(name_of "${node_drivers[@]}")/lib/node_modules" "$cache/node_modules"
 
-type -P javac >/dev/null || { say "javac is missing; run .ci/prerequisites.sh --integration as root"; exit 1; }
+type -P javac >/dev/null || { say "javac is missing; run .ci/install/prerequisites.sh --integration as root"; exit 1; }
 provide jdbc from_debian libpostgresql-jdbc-java
 ln -sfn "$(type -P java)" "$cache/java"
 ln -sfn jdbc/usr/share/java/postgresql.jar "$cache/jdbc.jar"

@@ -6,10 +6,10 @@
 # Docker runs in its own network, PID and mount namespaces, so the host is unaffected. The base images are built from
 # Debian's packages and the host's Go, because a test machine may have no access to an image registry.
 #
-#   .ci/containers.sh          needs root, and gets debootstrap from Debian's packages
-#   ROUNDS=10 .ci/containers.sh
+#   .ci/systems/containers.sh          needs root, and gets debootstrap from Debian's packages
+#   ROUNDS=10 .ci/systems/containers.sh
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly rounds=${ROUNDS:-1} release=trixie download_timeout=600 # seconds to download the packages
 readonly control_groups=ram-containers-$$

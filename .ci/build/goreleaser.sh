@@ -6,7 +6,7 @@ set -euo pipefail
 
 readonly goreleaser=2.11.2 syft=1.44.0 cosign=3.0.4
 
-source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" goreleaser
+source "$(dirname "${BASH_SOURCE[0]}")/../install/provide.sh" goreleaser
 
 if [[ $conda ]]; then
   provide "goreleaser-${goreleaser}_syft-${syft}_cosign-$cosign" from_conda \

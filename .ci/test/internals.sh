@@ -4,7 +4,7 @@
 #
 # Only the tests below pg run, which need neither a cluster nor PgBouncer.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 # conda-forge has these releases. Version 19 comes from Debian.
 readonly releases=([13]=13.23 [14]=14.23 [16]=16.14 [17]=17.10 [18]=18.6)
@@ -16,10 +16,10 @@ mapfile -t packages < <(grep -rlE "^func ($tests)\(" pg | xargs dirname | sort -
 run_on() {
   local dir others
   if [[ ! ${releases[$1]:-} ]]; then
-    RUN="^($tests)\$" PACKAGES="${packages[*]}" .ci/versions.sh "$1"
+    RUN="^($tests)\$" PACKAGES="${packages[*]}" .ci/test/versions.sh "$1"
     return
   fi
-  dir=$(.ci/postgres.sh "${releases[$1]}") && others=$(.ci/postgres.sh) || return
+  dir=$(.ci/install/postgres.sh "${releases[$1]}") && others=$(.ci/install/postgres.sh) || return
   [[ $dir ]] || return 0 # postgres.sh has reported that micromamba is missing
   RAM_TEST_BINDIR=$dir RAM_TEST_BINDIRS=$dir:$others go run ./testscripts/harness/runtests -- \
     -count=1 -vet=off -run "^($tests)\$" "${packages[@]/#/./}"

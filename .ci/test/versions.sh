@@ -6,15 +6,15 @@
 # Each version comes from the Debian release that ships it. Its packages are unpacked into a directory, which is cached
 # for a week. The tests run in a chroot of that directory, with their own network, PID and IPC namespaces.
 #
-#   .ci/versions.sh            both
-#   .ci/versions.sh 19         one
-#   RUN='TestSettings$' .ci/versions.sh 19
+#   .ci/test/versions.sh            both
+#   .ci/test/versions.sh 19         one
+#   RUN='TestSettings$' .ci/test/versions.sh 19
 #
 # Arguments that begin with "-" are flags of the soak, as make soak-versions passes them. The directories then also have
 # the tools that the soak needs.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-source .ci/debian.sh
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+source .ci/install/debian.sh
 
 versions=() soak_flags=()
 for argument in "$@"; do

@@ -5,9 +5,9 @@
 # reboots and removes ram on the primary's machine. PostgreSQL must keep running except during the reboot and the
 # removal, and a load balancer's connections must never be refused. Both must begin with a switchover.
 #
-#   .ci/service.sh       needs root on Debian with PostgreSQL; gets systemd-container and ansible-core from Debian
+#   .ci/systems/service.sh   needs root on Debian with PostgreSQL; gets systemd-container and ansible-core from Debian
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly data=/var/lib/ram/orders/a
 readonly network=ram-service-$$

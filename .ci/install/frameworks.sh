@@ -44,7 +44,7 @@ provide "$(name_of "$release" "${debian_packages[@]}")" from_release "${debian_p
 ln -sfn "$(name_of "$release" "${debian_packages[@]}")/bin/ruby" "$cache/ruby"
 ln -sfn "$(name_of "$release" "${debian_packages[@]}")/root/usr/share/java" "$cache/jars"
 
-type -P javac >/dev/null || { say "javac is missing; run .ci/prerequisites.sh --integration as root"; exit 1; }
+type -P javac >/dev/null || { say "javac is missing; run .ci/install/prerequisites.sh --integration as root"; exit 1; }
 ln -sfn "$(type -P java)" "$cache/java"
 
 provide_npm

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Usage: release-check.sh run [PART...] | repeat PART... | list | verify [REVISION]
+# Usage: check.sh run [PART...] | repeat PART... | list | verify [REVISION]
 #
 # The gate of a release, for the repository in the current directory. See testscripts/release/README.md.
 #
@@ -33,12 +33,14 @@ fail() {
 # load REVISION sets the variables that describe a revision: its commit, the digest of its code, the path of its record,
 # and its parts. Unlike the commit, the digest survives a rebase.
 load() {
-  local version table name list command
+  local version path table name list command
   commit=$(git rev-parse --verify --quiet "$1^{commit}") || fail "there is no commit $1; run git fetch --tags"
   code=$(git -c core.quotePath=true ls-tree -r "$commit" | grep -vP "\t($reports)\$" | git hash-object --stdin)
   version=$(git show "$commit:cmd/internal/base/buildinfo/buildinfo.go" | grep -oP '^\s*Version = "\K[^"]+')
   record=.ci/released/checks/${version%-dev}.txt
-  table=$(git show "$commit:.ci/release-parts" | grep '^[a-z]') || fail "$1 has no parts in .ci/release-parts"
+  # In 0.3.0, the name of the file is release-parts.
+  path=$(git ls-tree -r --name-only "$commit" .ci | grep -x '\.ci/release[/-]parts') || fail "$1 has no .ci/release/parts"
+  table=$(git show "$commit:$path" | grep '^[a-z]') || fail "$1 has no parts in $path"
   parts=()
   declare -gA properties=() commands=()
   while read -r name list command; do
@@ -271,7 +273,7 @@ verify() {
 case ${1:-} in
 run | repeat | list | verify) "$@" ;;
 *)
-  echo 'usage: release-check.sh run [PART...] | repeat PART... | list | verify [REVISION]' >&2
+  echo 'usage: check.sh run [PART...] | repeat PART... | list | verify [REVISION]' >&2
   exit 2
   ;;
 esac

@@ -1,11 +1,11 @@
 #!/bin/bash
-# Installs the deb package for this machine's architecture on minimal systems of Debian 12 and 13, runs .ci/smoke.sh
-# there, and removes the package. It does the same with the rpm package on Debian 12, which cannot check the names of
-# its dependencies; .ci/almalinux.sh also installs it with dnf.
+# Installs the deb package for this machine's architecture on minimal systems of Debian 12 and 13, runs
+# .ci/systems/smoke.sh there, and removes the package. It does the same with the rpm package on Debian 12, which cannot
+# check the names of its dependencies; .ci/systems/almalinux.sh also installs it with dnf.
 #
-#   .ci/platforms.sh           needs root, and gets debootstrap from Debian's packages
+#   .ci/systems/platforms.sh           needs root, and gets debootstrap from Debian's packages
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 say() { echo "platforms: $SECONDS s: $*"; }
 
@@ -28,7 +28,7 @@ bootstrap() {
   cp /etc/apt/apt.conf.d/* "$root/etc/apt/apt.conf.d/" 2>/dev/null || true
   printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d" # prevents services from starting
   chmod +x "$root/usr/sbin/policy-rc.d"
-  cp .ci/smoke.sh bin/packages/ram_*.{deb,rpm} "$root/root/"
+  cp .ci/systems/smoke.sh bin/packages/ram_*.{deb,rpm} "$root/root/"
 }
 
 # inside SCRIPT [OPTION...] runs a script in $root. No process or mount outlives it. The options are for unshare.

@@ -1,10 +1,10 @@
 #!/bin/bash
-# Runs examples/guides/handbook.md on the machines of .ci/service.sh; see testscripts/handbook. The cluster begins on a, b
-# and c. Machine d replaces a lost one, and e has the Git server and receives the alerts. The workstation is this host, in
-# the machines' network and with its own home directory.
+# Runs examples/guides/handbook.md on the machines of .ci/systems/service.sh; see testscripts/handbook. The cluster
+# begins on a, b and c. Machine d replaces a lost one, and e has the Git server and receives the alerts. The workstation
+# is this host, in the machines' network and with its own home directory.
 #
-#   .ci/handbook.sh            needs what .ci/service.sh needs, and micromamba for PostgreSQL 17
-#   .ci/handbook.sh -update    rewrites the output in the handbook
+#   .ci/systems/handbook.sh            needs what .ci/systems/service.sh needs, and micromamba for PostgreSQL 17
+#   .ci/systems/handbook.sh -update    rewrites the output in the handbook
 source "$(dirname "${BASH_SOURCE[0]}")/service.sh"
 
 address+=([d]=10.0.0.14 [e]=10.0.0.20)
@@ -13,7 +13,7 @@ readonly names='10.0.0.20 git.example.org alerts.example.org'
 # add_postgresql_17 adds a package to the machines' source that stands for the one in PostgreSQL's repository.
 add_postgresql_17() {
   local programs
-  programs=$(.ci/postgres.sh | tr : '\n' | grep '/postgresql-17\.') || return
+  programs=$(.ci/install/postgres.sh | tr : '\n' | grep '/postgresql-17\.') || return
   mkdir -p "$work"/postgresql/{DEBIAN,usr/lib/postgresql}
   chmod -R go-w "$root${programs%/bin}" # the host policy rejects programs that a group can modify
   ln -s "${programs%/bin}" "$work/postgresql/usr/lib/postgresql/17"

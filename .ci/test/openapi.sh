@@ -2,9 +2,9 @@
 # Lints the OpenAPI document with Redocly, generates a client with oapi-codegen, and operates a real cluster through
 # that client. It requires bin/ramd and bin/ramctrl (make build), and installs Node.js if it is missing.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-source .ci/provide.sh openapi
+source .ci/install/provide.sh openapi
 provide_npm
 exec 9>&- # the cluster must not inherit the lock of the cache
 

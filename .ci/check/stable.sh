@@ -5,7 +5,7 @@
 # document, and its names of metrics, codes and states. freeze records the working tree there. See
 # examples/guides/stability.md.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export LC_ALL=C
 
 readonly document=cmd/internal/server/httpapi/openapi.json released=.ci/released
@@ -34,7 +34,7 @@ case ${1:-} in
 check)
   # oasdiff has its own module file, because it needs a version of the YAML library that actionlint cannot use.
   # By default, it permits the removal of an optional field from a response.
-  go run -modfile=.ci/oasdiff.mod github.com/oasdiff/oasdiff breaking --flatten-allof --fail-on WARN \
+  go run -modfile=.ci/check/oasdiff.mod github.com/oasdiff/oasdiff breaking --flatten-allof --fail-on WARN \
     --severity-levels <(echo 'response-optional-property-removed err') "$released/openapi.json" "$document" || {
     echo 'the API is incompatible with the latest release: restore what has changed, and add a new route or field' >&2
     exit 1

@@ -5,8 +5,8 @@ repo_url: https://github.com/ramhq/ram
 edit_uri: ""
 
 # MkDocs requires a docs_dir that does not contain site_dir. The hook replaces its files with those of the repository.
-docs_dir: ../examples
-site_dir: ../bin/docs
+docs_dir: ../../examples
+site_dir: ../../bin/docs
 hooks: [mkdocs_hook.py]
 use_directory_urls: false
 
@@ -105,6 +105,7 @@ nav:
           - testscripts/faults/README.md
           - testscripts/compare/README.md
           - testscripts/release/README.md
+          - .ci/README.md
       - Decisions:
           - reconcile/DESIGN.md
           - reconcile/planner/DESIGN.md
