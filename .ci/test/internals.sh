@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs the tests that ARCHITECTURE.md names under "Dependencies on internals" on the given major versions of PostgreSQL.
+# Runs the tests that pg/DESIGN.md names under "Dependencies on internals" on the given major versions of PostgreSQL.
 # The default is version 16, which no other test of a commit uses. make release-check covers all.
 #
 # Only the tests below pg run, which need neither a cluster nor PgBouncer.
@@ -10,7 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 readonly releases=([13]=13.23 [14]=14.23 [16]=16.14 [17]=17.10 [18]=18.6)
 if (($# == 0)); then set -- 16; fi
 
-tests=$(sed -n '/^## Dependencies on internals/,/^## /p' ARCHITECTURE.md | grep -oE 'Test[A-Z]\w+' | paste -sd'|')
+tests=$(sed -n '/^## Dependencies on internals/,/^## /p' pg/DESIGN.md | grep -oE 'Test[A-Z]\w+' | paste -sd'|')
 mapfile -t packages < <(grep -rlE "^func ($tests)\(" pg | xargs dirname | sort -u)
 
 run_on() {

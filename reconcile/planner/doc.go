@@ -19,7 +19,7 @@
 // A sync set is a value of synchronous_standby_names: commits wait for K of its members. A run is the log of one
 // execution of a plan, for operators to follow; no plan is derived from a run.
 //
-// ARCHITECTURE.md has the safety rules (S1 to S10) that comments cite. DESIGN.md has the rationale.
+// ARCHITECTURE.md has the safety rules (S1 to S11) that comments cite. DESIGN.md has the rationale.
 //
 // # Further terms
 //

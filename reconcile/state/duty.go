@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// DutyKind names one of the states of a Duty. ARCHITECTURE.md shows the transitions.
+// DutyKind names one of the states of a Duty. reconcile/DESIGN.md shows the transitions.
 type DutyKind string
 
 const (

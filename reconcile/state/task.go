@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// TaskKind names one of the states of a Task. ARCHITECTURE.md shows the transitions.
+// TaskKind names one of the states of a Task. reconcile/DESIGN.md shows the transitions.
 type TaskKind string
 
 const (

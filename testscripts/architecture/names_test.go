@@ -24,6 +24,9 @@ var testName = regexp.MustCompile(`^Test[A-Z]\w*$`)
 // notInRepository matches inline code that resembles a path or a Go name of the repository, but is none.
 var notInRepository = regexp.MustCompile(`^(/|bin/|testdata/|os\.)|[ <>=]`)
 
+// fromRoot matches a path that begins with a top-level directory of the repository.
+var fromRoot = regexp.MustCompile(`^(\.ci|cmd|examples|findings|pg|raftstore|reconcile|spec|testscripts)/`)
+
 // TestArchitectureNamesExist fails if a document for contributors mentions a package, file, Go name or test that no
 // longer exists.
 func TestArchitectureNamesExist(t *testing.T) {
@@ -46,13 +49,19 @@ func TestArchitectureNamesExist(t *testing.T) {
 		"ARCHITECTURE.md", "CONTRIBUTING.md", "findings/README.md", "examples/guides/reference/internals.md",
 		"cmd/CHECKLISTS.md", "reconcile/CHECKLISTS.md", "spec/CHECKLISTS.md", "testscripts/README.md",
 		"testscripts/compare/README.md", "testscripts/faults/README.md", "testscripts/release/README.md",
-		"reconcile/DESIGN.md",
+		"cmd/DESIGN.md", "pg/DESIGN.md", "reconcile/DESIGN.md", "reconcile/failover/DESIGN.md",
+		"reconcile/state/rejoin/DESIGN.md",
 	} {
 		page, err := os.ReadFile(filepath.Join("../..", document))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, match := range quoted.FindAllStringSubmatch(string(page), -1) {
+			// A design document also has paths within its own folder, and within the directories of a host.
+			isLocalPath := strings.Contains(match[1], "/") && !fromRoot.MatchString(match[1])
+			if isLocalPath && path.Base(document) == "DESIGN.md" {
+				continue
+			}
 			if !exists(match[1]) {
 				t.Errorf("%s names %s, which does not exist", document, match[1])
 			}

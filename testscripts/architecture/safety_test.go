@@ -9,15 +9,15 @@ import (
 )
 
 func TestEveryCommitRunsTheTestsOfTheSafetyRules(t *testing.T) {
-	page, err := os.ReadFile("../../ARCHITECTURE.md")
+	page, err := os.ReadFile("../../reconcile/DESIGN.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(page), "### Tests of the rules\n")
+	_, section, _ := strings.Cut(string(page), "## Tests of the safety rules\n")
 	section, _, _ = strings.Cut(section, "\n#")
-	for rule := 1; rule <= 10; rule++ {
+	for rule := 1; rule <= 11; rule++ {
 		if !strings.Contains(section, fmt.Sprintf("| S%d | `Test", rule)) {
-			t.Errorf("ARCHITECTURE.md names no test of S%d", rule)
+			t.Errorf("reconcile/DESIGN.md names no test of S%d", rule)
 		}
 	}
 	sources := testSources(t)

@@ -2,7 +2,7 @@
 //
 // Every data node stages a copy of the restored data beside its data directory, while the cluster keeps serving. The
 // primary then stops, and one Raft entry makes the copies the cluster's data. Before that entry, a cancellation or a
-// failure only discards them. After it, the restore only moves forward. ARCHITECTURE.md has the state diagram.
+// failure only discards them. After it, the restore only moves forward. DESIGN.md has the state diagram.
 //
 // The goals of a staged copy are, in order: to fetch the backup; to promote the copy of the future primary; and to have
 // the other copies follow the WAL of that promotion, its branch. The restore is offline once it has stopped writes, for
