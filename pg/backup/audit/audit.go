@@ -67,8 +67,10 @@ type run struct {
 }
 
 // Run reads objects of one system. Damage is no error: Run records it, and withdraws the damage of objects that are intact
-// again. After an error, it still tries to record what it has found. Of two calls that overlap, the findings of one
-// may be lost. An object that is deleted during a call counts as damaged.
+// again. After an error, it still tries to record what it has found.
+//
+// Backups may be taken and deleted during a call. Calls may overlap too. If two of them record their findings at the same
+// moment, a damaged segment may stay unknown until it is read again.
 func Run(ctx context.Context, r *backup.Repository, o Options) (Result, error) {
 	a := &run{Options: o, repository: r}
 	if err := a.list(ctx); err != nil {
@@ -78,7 +80,38 @@ func Run(ctx context.Context, r *backup.Repository, o Options) (Result, error) {
 	if err != nil {
 		ctx = backup.WithoutRetry(ctx) // the outage has already been awaited
 	}
+	if listErr := a.listAgain(ctx); listErr != nil {
+		return a.Result, cmp.Or(err, listErr)
+	}
 	return a.Result, cmp.Or(err, a.save(ctx))
+}
+
+// listAgain replaces the listing and the record with current ones, and keeps the results of the reads.
+//
+// Retention deletes a backup's entry, or marks it as standalone, before it deletes the objects. An object that was missing
+// is therefore damaged only if a later listing still needs it.
+func (a *run) listAgain(ctx context.Context) error {
+	read := map[backup.Stored]object{}
+	for _, o := range a.objects {
+		if o.checked {
+			read[o.Stored] = o
+		}
+	}
+	next := a.record.Next
+	a.objects, a.backups = nil, nil
+	if err := a.list(ctx); err != nil {
+		return err
+	}
+	for i, o := range a.objects {
+		if result, found := read[o.Stored]; found {
+			a.objects[i] = result
+		}
+	}
+	if a.Bytes != 0 {
+		// Only a turn advances the pass.
+		a.record.Next = next
+	}
+	return nil
 }
 
 // list finds the objects that the authentic backups need.
@@ -271,7 +304,9 @@ func (a *run) withdrawRepaired(ctx context.Context, intact map[string]bool) erro
 			continue
 		}
 		stored, err := a.repository.BackupObjects(ctx, e)
-		if err != nil {
+		if wal.IsUnusable(err) {
+			continue // it is being deleted
+		} else if err != nil {
 			return err
 		}
 		if slices.ContainsFunc(stored, func(s backup.Stored) bool { return !intact[s.Object] }) {

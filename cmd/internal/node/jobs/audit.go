@@ -3,7 +3,9 @@ package jobs
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
@@ -13,8 +15,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The budget of a scheduled verification for the objects that it does not restore. Object stores charge for downloads, and
-// retention waits meanwhile.
+// The budget of a scheduled verification for the objects that it does not restore. Object stores charge for downloads.
 const (
 	turnBytes = 100 * pg.GB
 	turnTime  = 30 * time.Minute
@@ -74,12 +75,14 @@ func (r Runner) addSurvey(
 			return err
 		}
 	}
-	uploads := r.env.Repositories.KnownUploads(ctx, job.Repository)
-	found, err := r.env.Repositories.Survey(ctx, job.Repository, repository, uploads)
+	damage, err := confirmedDamage(func() ([]state.Damage, error) {
+		uploads := r.env.Repositories.KnownUploads(ctx, job.Repository)
+		found, err := r.env.Repositories.Survey(ctx, job.Repository, repository, uploads)
+		return found.Damage, err
+	})
 	if err != nil {
 		return err
 	}
-	damage := found.Damage
 	if !repository.ReadOnly() {
 		// Only the primary's survey requests a backup, because it always has the position of the uploads.
 		result.Survey = &state.Survey{Damage: damage}
@@ -95,4 +98,29 @@ func (r Runner) addSurvey(
 	// A job that has read only a part of the repository succeeds, with the damage as a warning.
 	result.Warning = err.Error()
 	return nil
+}
+
+// maxSurveys limits the surveys of one verification.
+const maxSurveys = 10
+
+// confirmedDamage repeats a survey until it finds no damage that the previous survey lacks, and returns that result.
+//
+// A survey can list a backup, and then miss its objects because retention has deleted both. The next survey does not list
+// that backup, so only real damage is found twice.
+func confirmedDamage(survey func() ([]state.Damage, error)) ([]state.Damage, error) {
+	var previous []state.Damage
+	isNew := func(d state.Damage) bool {
+		return !slices.ContainsFunc(previous, func(p state.Damage) bool { return p.Object == d.Object })
+	}
+	for range maxSurveys {
+		damage, err := survey()
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(damage, isNew) {
+			return damage, nil
+		}
+		previous = damage
+	}
+	return nil, errors.New("the repository keeps losing objects, so its state is unknown: see ramctrl backup list")
 }

@@ -3,6 +3,7 @@ package jobs
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -128,5 +129,36 @@ func TestANewBackupIsWithdrawnFromTheRepositoryOfAnotherCluster(t *testing.T) {
 	}
 	if left, err := repository.Backups(t.Context()); err != nil || len(left) != 1 || left[0].ID != earlier {
 		t.Errorf("the catalog has %+v, %v; want only the backup of the owner", left, err)
+	}
+}
+
+func TestOnlyDamageThatTwoSurveysFindIsReported(t *testing.T) {
+	// Each letter is a damaged object, and each word the result of a survey. "!" is an error.
+	for surveys, want := range map[string]string{
+		"-":                   "",
+		"a -":                 "",
+		"a a":                 "a",
+		"ab b":                "b",
+		"a bc c":              "c",
+		"a b c d e f g h i j": "!",
+	} {
+		results := strings.Fields(surveys)
+		damage, err := confirmedDamage(func() (found []state.Damage, _ error) {
+			for _, object := range strings.Trim(results[0], "-") {
+				found = append(found, state.Damage{Object: string(object)})
+			}
+			results = results[1:]
+			return found, nil
+		})
+		got := ""
+		for _, d := range damage {
+			got += d.Object
+		}
+		if err != nil {
+			got = "!"
+		}
+		if got != want || len(results) > 0 {
+			t.Errorf("surveys %q: got %q with %d surveys left, want %q", surveys, got, len(results), want)
+		}
 	}
 }

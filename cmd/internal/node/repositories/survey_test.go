@@ -3,9 +3,12 @@ package repositories_test
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -250,6 +253,51 @@ func TestWhatCannotBeReadIsNeitherDamagedNorIntact(t *testing.T) {
 	}
 	s.must(os.Rename(s.dir+".away", s.dir))
 	s.want("2-2 4-9 damage")
+}
+
+// auditDuring reads all objects, and calls act after the first reads.
+func (s *shelf) auditDuring(act func()) {
+	once := sync.OnceFunc(act)
+	result, err := audit.Run(s.t.Context(), s.r, audit.Options{All: true, Workers: 1, Progress: func(pg.Bytes) { once() }})
+	s.must(err)
+	if result.Read != result.Retained || result.KeyError != nil {
+		s.t.Errorf("the audit is incomplete: %+v", result)
+	}
+}
+
+func TestWhatRetentionDeletesDuringAnAuditIsNoDamage(t *testing.T) {
+	s := newShelf(t)
+	s.damage("wal/*/*/*08.*", flipLast)
+	s.auditDuring(func() {
+		for _, b := range s.rec.Catalogs["main"].Backups[:2] {
+			s.must(s.r.DeleteBackup(t.Context(), b.ID))
+		}
+		kept, err := s.r.Backups(t.Context())
+		s.must(err)
+		_, err = wal.Expire(t.Context(), s.r, kept)
+		s.must(err)
+	})
+	record, err := s.r.Audit(t.Context())
+	s.must(err)
+	if got, want := slices.Sorted(maps.Keys(record.Damaged)), pg.SegmentName(2, 8, 1<<20); !slices.Equal(got, []string{want}) {
+		t.Errorf("the damaged segments are %v, want only %s", got, want)
+	}
+	if left, _ := filepath.Glob(filepath.Join(s.dir, "data", "*-a", "*")); len(left) > 0 {
+		t.Errorf("the audit has marked deleted packs: %v", left)
+	}
+}
+
+func TestAnAuditKeepsWhatAnotherHasFoundMeanwhile(t *testing.T) {
+	s := newShelf(t)
+	s.damage("wal/*/*/*03.*", flipLast)
+	s.auditDuring(func() {
+		s.archive(s.r, 2, 10)
+		s.damage("wal/*/*/*0A.*", flipLast)
+		s.audit(audit.Options{SuspectFrom: 10 << 20, SuspectTo: 11 << 20})
+	})
+	if record, err := s.r.Audit(t.Context()); err != nil || len(record.Damaged) != 2 {
+		t.Errorf("the damaged segments are %v, %v; want two", record.Damaged, err)
+	}
 }
 
 // ram 0.2.0 and 0.3.0 have recorded damage without a kind.
