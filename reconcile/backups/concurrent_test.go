@@ -32,8 +32,9 @@ func TestAScheduledBackupBeginsDuringAVerification(t *testing.T) {
 		c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 		c.rec.Format = format
 		c.begin(state.JobVerify)
-		if locks := c.rec.Operations[0].Phase.Locks.Exclusive.String(); format == 8 && locks != "catalog, scratch" {
-			t.Errorf("format 8 has the locks %q, want those of 0.3.0", locks)
+		earlier := state.Locks{Exclusive: state.LockCatalog | state.LockScratch, Shared: state.LockData | state.LockBackups}
+		if locks := c.rec.Operations[0].Phase.Locks; format == 8 && locks != earlier {
+			t.Errorf("format 8 has the locks %v, want those of 0.3.0", locks)
 		}
 		c.want("at its time", c.at("2026-11-23 02:00:00"), want)
 	}
@@ -61,6 +62,43 @@ func TestAScheduledVerificationWaitsForABackup(t *testing.T) {
 	c.want("during the backup", c.at("2026-11-22 18:00:00"), "")
 	c.end(backup, first)
 	c.want("after the backup", c.step(), "verify nightly on b, attempt 1")
+}
+
+func TestAScheduledVerificationWaitsForOnlyOneBackup(t *testing.T) {
+	b := reconciletest.NightlyBackup()
+	b.Verify = &spec.Verify{Schedule: "0 13 * * *"}
+	c := scheduled(t, "2026-11-22 12:00:00", b)
+	backup := c.begin(state.JobBackup)
+	c.want("during the first backup", c.at("2026-11-22 18:00:00"), "")
+	c.end(backup, state.CatalogBackup{ID: "first", Name: b.Name})
+	c.begin(state.JobBackup)
+	c.want("during the second backup", c.step(), "verify nightly on b, attempt 1")
+}
+
+func TestConcurrentVerificationsKeepEachOthersFindings(t *testing.T) {
+	at := reconciletest.ParseTime(t, "2026-11-22 12:00:00")
+	type catalog = []state.CatalogBackup
+	listings := map[string]catalog{
+		"a": {{ID: "a", VerifiedAt: at}, {ID: "b"}, {ID: "c", Invalid: "found by a"}, {ID: "d"}},
+		"b": {{ID: "a"}, {ID: "b", VerifiedAt: at}, {ID: "c"}, {ID: "d", Invalid: "found by b"}},
+	}
+	want := catalog{listings["a"][0], listings["b"][1], listings["a"][2], listings["b"][3]}
+	for _, order := range [][]string{{"a", "b"}, {"b", "a"}} {
+		c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
+		c.end(c.begin(state.JobBackup), catalog{{ID: "a"}, {ID: "b"}, {ID: "c"}, {ID: "d"}}...)
+		ids := map[string]uint64{}
+		for _, name := range order {
+			job := state.Job{Kind: state.JobVerify, Repository: "main", Node: name, Backup: name}
+			c.do(state.Command{BeginJob: &state.BeginJob{Job: job}})
+			ids[name] = c.rec.LastOperation
+		}
+		for _, name := range order {
+			c.end(ids[name], listings[name]...)
+		}
+		if diff := cmp.Diff(want, c.rec.Catalogs["main"].Backups); diff != "" {
+			t.Errorf("%s ends last (-want +got):\n%s", order[1], diff)
+		}
+	}
 }
 
 func TestConcurrentJobsKeepEachOthersResults(t *testing.T) {

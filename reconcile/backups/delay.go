@@ -88,8 +88,9 @@ func JobToStop(rec *state.Record, obs state.Observed) *state.OperationUpdate {
 	return verificationToStop(rec, obs)
 }
 
-// verificationToStop returns the cancellation of a verification that hangs, or nil. No backup waits for a verification, but
-// retention does, so the repository would fill up. The limit is long, because the check of one index shows no progress.
+// verificationToStop returns the cancellation of a verification that hangs, or nil. No job waits for it, but it
+// retains its backup and all later WAL, so the repository would fill up. The limit is long, because the check of one index
+// shows no progress.
 func verificationToStop(rec *state.Record, obs state.Observed) *state.OperationUpdate {
 	for _, op := range rec.ActiveJobs() {
 		if op.Job.Kind != state.JobVerify || !op.Phase.Cancel {

@@ -219,14 +219,11 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 		// The block has no verify schedule.
 		return nil
 	}
-	attempt, _ := due(rec, b, state.JobVerify, b.Verify.Schedule, name, obs.Now)
+	attempt, since := due(rec, b, state.JobVerify, b.Verify.Schedule, name, obs.Now)
 	if attempt == 0 {
 		return nil
 	}
-	isBackup := func(o state.Operation) bool { return o.Job.Kind == state.JobBackup && o.Job.Repository == b.Repository }
-	if slices.ContainsFunc(rec.ActiveJobs(), isBackup) {
-		// That backup will be the newest. Retention also needs a moment without either job, which overlapping schedules
-		// might never leave.
+	if awaitsBackup(rec, b.Repository, since) {
 		return nil
 	}
 	newest, ok := newestOf(rec.Catalogs[b.Repository].Backups, b.Name)
@@ -244,6 +241,17 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 		},
 		ScheduleName: name, Until: obs.Now,
 	}
+}
+
+// awaitsBackup reports whether a verification that is due since the given time waits for a backup in progress, which will
+// be the newest. It waits for only one, because the next may begin at once.
+func awaitsBackup(rec *state.Record, repository string, since time.Time) bool {
+	if last, ok := lastBackupJob(rec, repository); ok && last.Finished.After(since) {
+		return false
+	}
+	return slices.ContainsFunc(rec.ActiveJobs(), func(o state.Operation) bool {
+		return o.Job.Kind == state.JobBackup && o.Job.Repository == repository
+	})
 }
 
 // verifyingNodes returns the nodes of the last n scheduled verifications of a backup block.

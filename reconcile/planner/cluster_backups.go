@@ -21,13 +21,30 @@ func (d *cluster) isPruning(b spec.Backup) bool {
 	return slices.ContainsFunc(d.rec.ActiveJobs(), state.Scheduled(state.JobPrune, b.Name))
 }
 
-// pruneConflict returns an error if another operation prevents deletions in the repository of a backup block. The
-// block's own pruning job is no conflict.
-func (d *cluster) pruneConflict(b spec.Backup) error {
-	if d.isPruning(b) {
-		return nil
+// splitPruning divides the pruning of a backup block into the part that can be done now, and the part that has to wait for
+// another operation. If there is such an operation, the error names it. The block's own pruning job is no conflict.
+func (d *cluster) splitPruning(b spec.Backup) (now, later backups.Pruning, conflict error) {
+	all := d.pruning(b)
+	if !d.isPruning(b) {
+		if err := d.rec.Admit(state.Job{Kind: state.JobPrune, Repository: b.Repository}.Claim()); err != nil {
+			return backups.Pruning{}, all, err
+		}
 	}
-	return d.rec.Admit(state.Job{Kind: state.JobPrune, Repository: b.Repository}.Claim())
+	split := func(ids []string) (free, protected []string) {
+		for _, id := range ids {
+			verification := d.rec.VerificationOf(b.Repository, id)
+			if verification == nil {
+				free = append(free, id)
+				continue
+			}
+			protected = append(protected, id)
+			conflict = verification.Conflict()
+		}
+		return free, protected
+	}
+	now.Delete, later.Delete = split(all.Delete)
+	now.Standalone, later.Standalone = split(all.Standalone)
+	return now, later, conflict
 }
 
 func describePruning(b spec.Backup, p backups.Pruning) string {

@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -36,10 +37,11 @@ func (d *reviewer) markDestructiveChanges() {
 			}
 		case kind == "backup" && !removed:
 			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]
-			if stepsDeferred || d.pruneConflict(b) != nil {
-				// The plan has no step for the pruning now.
-				c.Destroys = d.destroyedBackups(b, d.pruning(b))
+			_, withoutStep, _ := d.splitPruning(b)
+			if stepsDeferred {
+				withoutStep = d.pruning(b)
 			}
+			c.Destroys = cmp.Or(d.destroyedBackups(b, withoutStep), c.Destroys)
 		}
 	}
 	d.markMovedRetention()

@@ -122,12 +122,12 @@ func TestWhichJobsRunTogether(t *testing.T) {
 		state.JobBackup, state.JobVerify, state.JobKeep, state.JobPrune, state.JobExtract, state.JobRestorePoint,
 	}
 	// Rows and columns are in the order of kinds. Two jobs conflict if they have the same repository (r), the same node
-	// (n), either of them (x), or never (-).
+	// (n), either of them (x), or never (-). The verifications have the same backup, which is not the one that is pruned.
 	conflicts := []string{
 		"x-rr--",
-		"-x-rn-",
+		"-x--n-",
 		"r-rr--",
-		"rrrrr-",
+		"r-rrr-",
 		"-n-rn-",
 		"------",
 	}
@@ -150,6 +150,31 @@ func TestWhichJobsRunTogether(t *testing.T) {
 				if lockedOut(t, running, cmd) != want || lockedOut(t, stopping, cmd) != want {
 					t.Errorf("%s in %v during %s: want rejected = %t", second, scope, first, want)
 				}
+			}
+		}
+	}
+}
+
+func TestAVerificationProtectsOnlyItsBackup(t *testing.T) {
+	begin := func(job state.Job) state.Command { return state.Command{BeginJob: &state.BeginJob{Job: job}} }
+	verify := begin(state.Job{Kind: state.JobVerify, Repository: "main", Node: "a", Backup: "v"})
+	for _, tc := range []struct {
+		job       state.Job
+		conflicts bool
+	}{
+		{state.Job{Kind: state.JobPrune, Repository: "main", Delete: []string{"u", "v"}}, true},
+		{state.Job{Kind: state.JobPrune, Repository: "main", Standalone: []string{"v"}}, true},
+		{state.Job{Kind: state.JobPrune, Repository: "main", Delete: []string{"u"}, Standalone: []string{"w"}}, false},
+		{state.Job{Kind: state.JobPrune, Repository: "other", Delete: []string{"v"}}, false},
+		{state.Job{Kind: state.JobVerify, Repository: "main", Backup: "v"}, true},
+		{state.Job{Kind: state.JobVerify, Repository: "main", Backup: "w"}, false},
+		{state.Job{Kind: state.JobKeep, Repository: "main", Backup: "v"}, false},
+	} {
+		tc.job.Node = "b"
+		other := begin(tc.job)
+		for _, order := range [][2]state.Command{{verify, other}, {other, verify}} {
+			if got := lockedOut(t, reconciletest.Apply(t, unlockedRecord(), order[0]), order[1]); got != tc.conflicts {
+				t.Errorf("%+v during %+v: rejected = %t", order[1].BeginJob.Job, order[0].BeginJob.Job, got)
 			}
 		}
 	}

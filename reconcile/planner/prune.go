@@ -14,18 +14,16 @@ const pruneRetryDelay = time.Minute
 // deletion that a spec change causes needs the operator's approval. Expiry over time needs none, because it was
 // approved with the spec.
 //
-// There is no step while another operation uses the repository, so that convergence does not wait for a backup.
+// There is no step for a deletion that another operation prevents, so that convergence does not wait for a backup or a
+// verification.
 func (d *builder) planPrune() {
 	for _, b := range d.desired.Backups {
-		p := d.pruning(b)
-		if len(p.Delete)+len(p.Standalone) == 0 {
-			continue
+		p, later, conflict := d.splitPruning(b)
+		if d.destroyedBackups(b, later) != "" {
+			// Only deletions that a change of the spec causes are worth a warning.
+			d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("the backups of %s are pruned later: %s", b.Name, conflict))
 		}
-		if conflict := d.pruneConflict(b); conflict != nil {
-			if d.destroyedBackups(b, p) != "" {
-				// Only deletions that a change of the spec causes are worth a warning.
-				d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("the backups of %s are pruned later: %s", b.Name, conflict))
-			}
+		if len(p.Delete)+len(p.Standalone) == 0 {
 			continue
 		}
 		s := Step{

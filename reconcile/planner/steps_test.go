@@ -117,6 +117,20 @@ func TestPruningIsAStepOfThePlan(t *testing.T) {
 			t.Errorf("during a job (%s), the plan has %+v", kind, steps)
 		}
 	}
+	for verified, want := range map[string]int{"one": 0, "two": 1} {
+		job := &state.Job{Kind: state.JobVerify, Repository: "main", Backup: verified}
+		rec.Operations = []state.Operation{{ID: 1, Phase: state.JobPhases[job.Kind], Job: job}}
+		rec.Spec = keeping(2)
+		for _, desired := range []*spec.Cluster{keeping(1), daily} {
+			if plan := planner.Diff(desired, &rec, obs); !plan.Summary.Destructive {
+				t.Errorf("while %s is verified, a spec that shortens the retention needs no approval", verified)
+			}
+			if steps := prunes(desired); len(steps) != want {
+				t.Errorf("while %s is verified, the plan has %+v; want %d deletions", verified, steps, want)
+			}
+		}
+		rec.Spec = keeping(1)
+	}
 	rec.Operations = []state.Operation{{
 		Job: &state.Job{Kind: state.JobPrune, Schedule: "nightly"}, Outcome: state.OutcomeFailed, Finished: obs.Now,
 	}}

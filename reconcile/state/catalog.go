@@ -152,19 +152,33 @@ func (r *Record) setCatalog(repository string, c Catalog) {
 
 // catalogAfter returns the catalog to store when a job ends that has listed its repository.
 //
-// A verification and a holder of LockCatalog may end in another order than they have listed the repository. The job that
-// ends later therefore contributes only the part that it has locked. Otherwise a new backup could leave the catalog, and
-// retention could delete the newest verified backup (S7).
+// Concurrent jobs may end in another order than they have listed the repository. The job that ends later therefore
+// contributes only its own part: a verification its findings, and a holder of LockCatalog the rest. Otherwise a new backup
+// could leave the catalog, and retention could delete the newest verified backup (S7).
 func (r *Record) catalogAfter(job Job, listed Catalog) Catalog {
 	stored, exists := r.Catalogs[job.Repository]
-	ranAlone := r.Format < findingsFormat || stored.At.Equal(job.CatalogAt)
+	ranAlone := r.Format < concurrentVerifyFormat || stored.At.Equal(job.CatalogAt)
 	if !exists || ranAlone {
 		return listed
 	}
 	if job.Kind == JobVerify {
-		return Catalog{At: listed.At, Backups: withFindings(stored.Backups, listed.Backups)}
+		return Catalog{At: listed.At, Backups: withFindings(stored.Backups, r.currentFindings(job, listed.Backups))}
 	}
 	return Catalog{At: listed.At, Backups: withFindings(listed.Backups, stored.Backups)}
+}
+
+// currentFindings returns the backups in a verification's listing whose findings may replace those of the cluster state.
+func (r *Record) currentFindings(verification Job, listed []CatalogBackup) []CatalogBackup {
+	endedMeanwhile := func(o Operation) bool {
+		return o.verifiesIn(verification.Repository) && !o.InProgress() && !o.Finished.Before(verification.Started)
+	}
+	if !slices.ContainsFunc(r.Operations, endedMeanwhile) {
+		return listed
+	}
+	// The listing may lack the findings of that other verification. Damage counts even so, until the next listing.
+	return slices.DeleteFunc(slices.Clone(listed), func(b CatalogBackup) bool {
+		return b.ID != verification.Backup && b.Invalid == ""
+	})
 }
 
 // withFindings returns backups with the results of verifications as in verified. It does not modify its arguments.

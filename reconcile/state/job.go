@@ -22,9 +22,10 @@ const (
 )
 
 // JobPhases has the phase in which each kind of job runs in the current format. It must not be modified.
+// A verification also protects the one backup that it reads; see Job.contendsWith.
 var JobPhases = map[JobKind]Phase{
 	JobBackup:       jobPhase("taking a backup", Locks{Exclusive: LockCatalog | LockSender, Shared: LockBackups}),
-	JobVerify:       jobPhase("verifying a backup", Locks{Exclusive: LockFindings | LockScratch, Shared: LockBackups}),
+	JobVerify:       jobPhase("verifying a backup", Locks{Exclusive: LockScratch}),
 	JobPrune:        jobPhase("deleting backups and WAL", Locks{Exclusive: LockCatalog | LockBackups}),
 	JobRestorePoint: jobPhase("creating a restore point", Locks{}),
 	JobKeep:         jobPhase("changing the retention of a backup", Locks{Exclusive: LockCatalog}),
@@ -35,15 +36,15 @@ func jobPhase(summary string, locks Locks) Phase {
 	return Phase{Name: "run", Summary: summary, Locks: locks.With(Locks{Shared: LockData}), Cancel: true}
 }
 
-// findingsFormat is the first format in which a verification runs beside the jobs that change the catalog.
-const findingsFormat = 9
+// concurrentVerifyFormat is the first format in which a verification runs beside the other jobs of its repository.
+const concurrentVerifyFormat = 9
 
 // phaseOf returns the phase in which a new job runs in the cluster's format.
 func (r *Record) phaseOf(j Job) Phase {
 	phase := JobPhases[j.Kind]
-	if j.Kind == JobVerify && r.Format < findingsFormat {
-		// An older ramd rejects the name of LockFindings, and does not merge the catalogs of concurrent jobs.
-		phase.Locks.Exclusive = LockCatalog | LockScratch
+	if j.Kind == JobVerify && r.Format < concurrentVerifyFormat {
+		// An older ramd counts a deleted object as damage, and does not merge the catalogs of concurrent jobs.
+		phase.Locks = phase.Locks.With(Locks{Exclusive: LockCatalog, Shared: LockBackups})
 	}
 	return phase
 }
@@ -165,21 +166,55 @@ func (r *Record) claimOf(j Job) Claim {
 	return Claim{Locks: r.phaseOf(j).Locks, Scope: j.Claim().Scope}
 }
 
-// AdmitJob is Admit for the start of a job.
+// contendsWith reports whether one of two jobs verifies a backup that the other deletes, makes standalone or verifies too.
+func (j Job) contendsWith(other Job) bool {
+	return j.protectsFrom(other) || other.protectsFrom(j)
+}
+
+func (j Job) protectsFrom(other Job) bool {
+	if j.Kind != JobVerify || j.Repository != other.Repository {
+		return false
+	}
+	if other.Kind == JobVerify {
+		// A backup has only one result.
+		return other.Backup == j.Backup
+	}
+	return slices.Contains(other.Delete, j.Backup) || slices.Contains(other.Standalone, j.Backup)
+}
+
+// AdmitJob is Admit for the start of a job. It also rejects a job that would disturb the verification of a backup.
 func (r *Record) AdmitJob(j Job) error {
 	request := ToStartJob
 	if j.Schedule != "" {
 		request = ToScheduleJob
 	}
-	return cmp.Or(r.Admit(request), r.Admit(r.claimOf(j)))
+	if err := cmp.Or(r.Admit(request), r.Admit(r.claimOf(j))); err != nil {
+		return err
+	}
+	if other, found := r.JobExcluding(j); found {
+		return other.Conflict()
+	}
+	return nil
 }
 
 // JobExcluding returns the oldest operation in progress whose job prevents the start of j.
 func (r *Record) JobExcluding(j Job) (Operation, bool) {
-	if o := r.findActive(func(o *Operation) bool { return o.Job != nil && r.claimOf(j).conflictsWith(o.claim()) }); o != nil {
-		return *o, true
+	for _, o := range r.ActiveJobs() {
+		if r.claimOf(j).conflictsWith(o.claim()) || j.contendsWith(*o.Job) {
+			return o, true
+		}
 	}
 	return Operation{}, false
+}
+
+// VerificationOf returns the operation that is verifying a backup, or nil. The caller must not modify it.
+func (r *Record) VerificationOf(repository, backup string) *Operation {
+	return r.findActive(func(o *Operation) bool { return o.verifiesIn(repository) && o.Job.Backup == backup })
+}
+
+// verifiesIn reports whether the operation is or was the verification of a backup in a repository.
+func (o Operation) verifiesIn(repository string) bool {
+	return o.Job != nil && o.Job.Kind == JobVerify && o.Job.Repository == repository
 }
 
 // ScratchIsFree reports whether no operation has locked the scratch directory of a node.
@@ -203,7 +238,7 @@ func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
 	job.ID = o.ID
 	job.Started = at
 	job.SystemID = r.SystemID
-	if r.Format >= findingsFormat {
+	if r.Format >= concurrentVerifyFormat {
 		job.CatalogAt = r.Catalogs[job.Repository].At
 	}
 	o.Job = &job

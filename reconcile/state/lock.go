@@ -33,21 +33,18 @@ const (
 	LockSender
 	// LockScratch is the scratch directory of one node.
 	LockScratch
-	// LockFindings is the results of the verifications and the audit in one repository. LockCatalog includes them
-	// before findingsFormat.
-	LockFindings
 )
 
 // The resources of which each repository, and each node, has its own.
 const (
-	perRepository = LockBackups | LockCatalog | LockFindings
+	perRepository = LockBackups | LockCatalog
 	perNode       = LockSender | LockScratch
 )
 
 // resourceNames is in the order of the constants.
 var resourceNames = []string{
 	"automation", "management", "term", "primary", "servers", "data", "secrets", "backups", "catalog", "sender",
-	"scratch", "findings",
+	"scratch",
 }
 
 // String returns the names of the resources, or an empty string for the empty set.

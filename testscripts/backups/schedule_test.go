@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
@@ -69,16 +67,19 @@ func checkOneBackupPerMinute(t *testing.T, c *cluster.Cluster) {
 
 // awaitBackups waits until the repository contains exactly the given backups, and another job can start.
 func awaitBackups(c *cluster.Cluster, want ...string) {
-	var diff string
+	awaitListed(c, want...)
+	awaitNoJob(c) // the job that has deleted the backups goes on to delete their WAL
+}
+
+// awaitListed waits until the repository lists exactly the given backups.
+func awaitListed(c *cluster.Cluster, want ...string) {
 	c.Until("retention has deleted the expired backups", func() bool {
 		var ids []string
 		for _, b := range backups(c) {
 			ids = append(ids, b.ID)
 		}
-		diff = cmp.Diff(want, ids)
-		return diff == ""
+		return slices.Equal(want, ids)
 	})
-	awaitNoJob(c) // the job that has deleted the backups goes on to delete their WAL
 }
 
 func awaitNoJob(c *cluster.Cluster) {

@@ -42,7 +42,7 @@ exec '%[1]s/ramd' "$@"
 	}
 }
 
-func TestBackupsRunDuringAVerificationAndRetentionWaits(t *testing.T) {
+func TestAVerificationProtectsOnlyItsBackup(t *testing.T) {
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	spec := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))
@@ -57,7 +57,7 @@ func TestBackupsRunDuringAVerificationAndRetentionWaits(t *testing.T) {
 	c.ArchiveWAL()
 
 	isHeld, release := holdReplay(t, c, "a")
-	id := c.RunJob("verify", verified, "--detach").ID
+	id := c.RunJob("verify", verified, "--all", "--detach").ID
 	verification := func() state.Operation {
 		jobs := c.Jobs()
 		return jobs[slices.IndexFunc(jobs, func(o state.Operation) bool { return o.ID == id })]
@@ -66,9 +66,12 @@ func TestBackupsRunDuringAVerificationAndRetentionWaits(t *testing.T) {
 	// Each of these backups makes its predecessor expire.
 	c.BackUp()
 	newest := c.BackUp("--full")
+	awaitListed(c, first, verified, newest)
 	c.CtlFails([]string{"(verify) is in progress"}, "backup", "delete", verified, "--auto-approve")
-	if o, listed := verification(), backups(c); !o.InProgress() || len(listed) != 4 {
-		t.Fatalf("the verification is %+v, and the backups are %+v; want it in progress, and four", o, listed)
+	// This deletes WAL, and packs that the verified backup does not share.
+	c.CtlOK("backup", "delete", first, "--auto-approve")
+	if o := verification(); !o.InProgress() {
+		t.Fatalf("the verification is %+v, want it in progress", o)
 	}
 
 	release()
@@ -76,6 +79,6 @@ func TestBackupsRunDuringAVerificationAndRetentionWaits(t *testing.T) {
 	if o := verification(); o.Outcome != state.OutcomeDone || o.Job.Result.LSN <= backupOf(c, verified).StopLSN {
 		t.Fatalf("the verification is %+v with %+v, want a success with the WAL after the backup", o, o.Job.Result)
 	}
-	awaitBackups(c, first, verified, newest)
+	awaitBackups(c, verified, newest)
 	checkNoSiblingDirs(t, c)
 }
