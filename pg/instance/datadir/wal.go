@@ -123,16 +123,16 @@ func (w *WAL) Unarchived() (int, error) {
 // labelStart finds the position in backup_label at which recovery begins.
 var labelStart = regexp.MustCompile(`(?m)^START WAL LOCATION: (\S+) `)
 
-// LabelStart returns the position at which recovery begins according to backup_label, or zero if there is no such file.
-// It returns an error if the file is unreadable or malformed.
-func (w *WAL) LabelStart() (pg.LSN, error) {
-	label, exists, err := w.dir.User.ReadFile(filepath.Join(w.dir.Path, "backup_label"))
+// LabelStartIn returns the position at which recovery of the data directory dir begins according to backup_label, or zero if
+// there is no such file. It returns an error if the file is unreadable or malformed.
+func (w *WAL) LabelStartIn(dir string) (pg.LSN, error) {
+	label, exists, err := w.dir.User.ReadFile(filepath.Join(dir, "backup_label"))
 	if err != nil || !exists {
 		return 0, err
 	}
 	match := labelStart.FindSubmatch(label)
 	if match == nil {
-		return 0, fmt.Errorf("%s/backup_label has no start WAL location", w.dir.Path)
+		return 0, fmt.Errorf("%s/backup_label has no start WAL location", dir)
 	}
 	return pg.ParseLSN(string(match[1]))
 }

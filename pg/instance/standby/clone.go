@@ -124,6 +124,9 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, source
 	if copied.SystemID != o.SystemID {
 		return datadir.WrongSystem("the new clone", copied.SystemID, o.SystemID)
 	}
+	if err := d.checkCopiedDatabases(ctx, data, copied.SegmentSize); err != nil {
+		return err
+	}
 	d.Logger.Info().Str("source", o.Source["host"]).Bool("compressed", backup.compress).Msg("received a clone")
 	return nil
 }

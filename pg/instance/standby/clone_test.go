@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -296,4 +297,55 @@ func TestBuildOfAnotherProcessIsNotRemoved(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(b.BuildData(), "base")); err != nil {
 		t.Error("the files of the other process were removed:", err)
 	}
+}
+
+func TestACloneThatMayLackADatabaseFails(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a := pgtest.NewArchivedPrimary(t)
+	a.WithTablespace(t, "space")
+	if err := a.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
+		t.Fatal(err)
+	}
+	a.SQL(t, "CREATE DATABASE moved")
+	a.SQL(t, "CREATE DATABASE source")
+	asFiles := ""
+	if pgtest.Major(t) >= 15 {
+		asFiles = " STRATEGY file_copy"
+	}
+
+	// These sparse files prolong the clone by two minutes, or until they are removed.
+	padding := make([]string, 1000)
+	for i := range padding {
+		padding[i] = filepath.Join(a.DataDir(), "padding"+strconv.Itoa(i))
+		if err := errors.Join(os.WriteFile(padding[i], nil, 0o644), os.Truncate(padding[i], int64(4*pg.MB))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b, slow := pgtest.New(t, "b"), pgtest.CloneOptions(t, a.Node)
+	slow.MaxRate = 32 * pg.MB
+	cloned := make(chan error, 1)
+	go func() { cloned <- b.Clone(t.Context(), slow) }()
+	pgtest.WaitFor(t, "the transfer of files", func() bool {
+		return a.SQL(t, "SELECT count(*) FROM pg_stat_progress_basebackup WHERE backup_streamed > 0") == "1"
+	})
+	for _, statement := range []string{
+		"CREATE DATABASE harmless TEMPLATE template0" + asFiles,
+		"CREATE DATABASE copied TEMPLATE source" + asFiles,
+		"DROP DATABASE source",
+		"ALTER DATABASE moved SET TABLESPACE space",
+	} {
+		a.SQL(t, statement)
+	}
+	for _, name := range padding {
+		if err := os.Remove(name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	oids := a.SQL(t, "SELECT string_agg(oid::text, ', ' ORDER BY oid) FROM pg_database WHERE datname IN ('moved', 'copied')")
+	if err := <-cloned; err == nil || !strings.Contains(err.Error(), "with the OIDs "+oids+", and") {
+		t.Fatalf("Clone() = %v, want an error about the databases %s", err, oids)
+	}
+	b.MustClone(t, a.Node).MustStart(t)
 }

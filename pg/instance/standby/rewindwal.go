@@ -73,7 +73,7 @@ func (w *rewindWAL) segmentPath(number uint64) string {
 // prepareRecovery provides the WAL that the rewound server needs to become consistent. It returns ErrRewindImpossible
 // if the primary has removed such a segment, and there is no archive from which the server could fetch it.
 func (w *rewindWAL) prepareRecovery(hasArchive bool) error {
-	begin, err := w.dir.WAL.LabelStart()
+	begin, err := w.dir.WAL.LabelStartIn(w.dir.Path)
 	if err != nil {
 		return err
 	}
