@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/reconciletest/fieldtest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -14,7 +14,7 @@ import (
 func TestEveryFieldOfAnAssignmentIsRolledOut(t *testing.T) {
 	differ := func(a, b state.Assignment) bool { return !a.Equal(b) }
 	const decided = "changes only with a decision about the primary, which always sends a new assignment"
-	reconciletest.CheckFieldList(t, reconciletest.ComparedFields(state.Assignment{}, differ), map[string]string{
+	fieldtest.CheckFieldList(t, fieldtest.ComparedFields(state.Assignment{}, differ), map[string]string{
 		"Serial":                        "numbers the assignments, and is not part of their content",
 		"Node":                          "is the same in all assignments of a node",
 		"Grant":                         decided,

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/reconciletest/fieldtest"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -13,9 +13,9 @@ var update = flag.Bool("update", false, "rewrite the expected JSON in testdata")
 
 // Every field must survive encoding. TestFormatsOnlyGrow, in package daemon, has the fields of each released format.
 func TestEncodedNamesDoNotChange(t *testing.T) {
-	reconciletest.CheckEncoding[state.Record](t, "testdata/record.json", *update)
-	reconciletest.CheckEncoding[state.Command](t, "testdata/command.json", *update)
-	reconciletest.CheckEncoding[state.Observed](t, "testdata/observed.json", *update)
+	fieldtest.CheckEncoding[state.Record](t, "testdata/record.json", *update)
+	fieldtest.CheckEncoding[state.Command](t, "testdata/command.json", *update)
+	fieldtest.CheckEncoding[state.Observed](t, "testdata/observed.json", *update)
 }
 
 // A report has these texts in a field that otherwise has any error, and a ramd of another version compares them.

@@ -130,14 +130,14 @@ func nodeLevelOf(name string) int {
 // are reconcile/sim and nodetest, which also have levels and may import only lower levels.
 var testOnly = []string{
 	"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts",
-	"cmd/internal/node/nodetest",
+	"cmd/internal/node/nodetest", "reconcile/state/converged",
 }
 
 // purity reports whether a package's results must depend only on its arguments, and whether it may use seeded
 // randomness, which the simulation needs. A new package below reconcile is pure unless it is exempted here.
 func purity(name string) (pure, seeded bool) {
 	switch name {
-	case "reconcile/agent", "reconcile/leader", "reconcile/reconciletest":
+	case "reconcile/agent", "reconcile/leader", "reconcile/reconciletest", "reconcile/reconciletest/fieldtest":
 		return false, false
 	case "spec", "pg", "pg/hba", "pg/base/backoff", "pg/base/strictjson":
 		return true, false

@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/reconciletest/fieldtest"
 )
 
 var update = flag.Bool("update", false, "rewrite the files in testdata")
 
 // Daemons of different versions exchange lease requests.
 func TestEncodedNamesDoNotChange(t *testing.T) {
-	reconciletest.CheckEncoding[liveness.LeaseRequest](t, "testdata/lease-request.json", *update)
-	reconciletest.CheckEncoding[liveness.LeaseReply](t, "testdata/lease-reply.json", *update)
+	fieldtest.CheckEncoding[liveness.LeaseRequest](t, "testdata/lease-request.json", *update)
+	fieldtest.CheckEncoding[liveness.LeaseReply](t, "testdata/lease-reply.json", *update)
 }

@@ -1,4 +1,4 @@
-package reconciletest
+package fieldtest
 
 import (
 	"maps"
@@ -133,6 +133,6 @@ func changeLeaf(v reflect.Value) {
 	case v.CanUint():
 		v.SetUint(1)
 	default:
-		panic("reconciletest: cannot change a " + v.Type().String())
+		panic("fieldtest: cannot change a " + v.Type().String())
 	}
 }

@@ -1,4 +1,4 @@
-package reconciletest
+package fieldtest
 
 import (
 	"encoding/json"
@@ -99,6 +99,6 @@ func fill(v reflect.Value, specs *int) {
 			}
 		}
 	default:
-		panic(fmt.Sprintf("reconciletest: cannot fill a %s", v.Type()))
+		panic(fmt.Sprintf("fieldtest: cannot fill a %s", v.Type()))
 	}
 }
