@@ -1,39 +1,48 @@
-package planner
+package planner_test
 
 import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
+// This test must not be parallel, because it replaces the kinds of operations.
 func TestAPhaseWaitsForARunningJobAndPrecedesTheNextOne(t *testing.T) {
+	kinds := planner.OperationKinds
+	t.Cleanup(func() { planner.OperationKinds = kinds })
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	backup := state.Job{Kind: state.JobBackup, Repository: "main", Node: "b"}
+	first := state.Phase{Name: "prepare"}
 	enter := &state.StateChange{Operation: &state.OperationUpdate{
-		ID: 1, Phase: state.Phase{Name: "replace", Locks: state.Locks{Exclusive: state.LockData}},
+		ID: 1, From: first.Name, Phase: state.Phase{Name: "replace", Locks: state.Locks{Exclusive: state.LockData}},
 	}}
-	plan := func(ofBackup state.Outcome, r operation.Result) Plan {
-		rec := &state.Record{Spec: &spec.Cluster{}, Operations: []state.Operation{
-			{ID: 1, Kind: "restore"}, {ID: 2, Kind: "backup", Phase: state.JobPhases[backup.Kind], Outcome: ofBackup},
-		}}
-		c := &cluster{desired: rec.Spec, written: rec.Spec, rec: rec}
-		planner := operationPlanner{cluster: c, out: newBuilder(c)}
-		planner.addResult(rec.Operations[0], r)
-		return planner.out.plan
+	// plan also returns the number of changes that the leader would make now.
+	plan := func(ofBackup state.Outcome, r operation.Result) (planner.Plan, int) {
+		next := func(operation.Input) operation.Result { return r }
+		planner.OperationKinds = []*operation.Kind{{Name: "restore", Phases: []state.Phase{first}, Next: next}}
+		rec := *w.Record
+		rec.Operations = []state.Operation{
+			{ID: 1, Kind: "restore", Phase: first},
+			{ID: 2, Kind: "backup", Job: &backup, Phase: state.JobPhases[backup.Kind], Outcome: ofBackup},
+		}
+		obs := w.Observed()
+		p := planner.Diff(rec.Spec, &rec, obs)
+		return p, len(planner.ReadySteps(p)) + len(planner.UpdateRun(&rec, obs, p).Operations)
 	}
 	for name, r := range map[string]operation.Result{
 		"in a step": {Steps: []operation.Step{{ID: "x", Change: enter}}}, "without a step": {Change: enter},
 	} {
 		for ofBackup, want := range map[state.Outcome]int{"": 0, state.OutcomeDone: 1} {
-			p := plan(ofBackup, r)
-			if got := len(ReadySteps(p)) + len(p.operationChanges); got != want || !p.Postpones(backup) {
-				t.Errorf("%s, with a backup whose outcome is %q: %+v", name, ofBackup, p)
+			if p, got := plan(ofBackup, r); got != want || !p.Postpones(backup) {
+				t.Errorf("%s, with a backup whose outcome is %q: %d changes, want %d: %+v", name, ofBackup, got, want, p)
 			}
 		}
 	}
 	later := operation.Result{Steps: []operation.Step{{ID: "x", Change: enter, WaitingFor: "an operator"}}}
-	if plan("", later).Postpones(backup) {
+	if p, _ := plan("", later); p.Postpones(backup) {
 		t.Error("a step that waits for something else prevents backups")
 	}
 }
