@@ -99,10 +99,12 @@ func (s *FileSystems) PreferSyncfs(files pg.ConfigFiles) bool {
 		}
 	}
 	unwritten, err := unwrittenBytes()
-	return err == nil && syncfsIsFaster(count, unwritten)
+	return err == nil && SyncfsIsFaster(count, unwritten)
 }
 
-func syncfsIsFaster(files int, unwritten pg.Bytes) bool {
+// SyncfsIsFaster reports whether one syncfs(2) is expected to take less time than an fsync of each of so many files.
+// unwritten is the amount of data that the whole host has yet to write.
+func SyncfsIsFaster(files int, unwritten pg.Bytes) bool {
 	return files >= minFilesForSyncfs && unwritten <= pg.Bytes(files)*bytesPerFsync
 }
 

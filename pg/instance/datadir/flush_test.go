@@ -1,9 +1,10 @@
-package datadir
+package datadir_test
 
 import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
 func TestSyncfsDependsOnFilesAndUnwrittenData(t *testing.T) {
@@ -17,7 +18,7 @@ func TestSyncfsDependsOnFilesAndUnwrittenData(t *testing.T) {
 		{"many files on a quiet host", 100_000, 100 * pg.MB, true},
 		{"many files beside a program that writes much", 100_000, 20 * pg.GB, false},
 	} {
-		if got := syncfsIsFaster(c.files, c.unwritten); got != c.want {
+		if got := datadir.SyncfsIsFaster(c.files, c.unwritten); got != c.want {
 			t.Errorf("%s: got %t", c.rule, got)
 		}
 	}

@@ -1,4 +1,4 @@
-package standby
+package standby_test
 
 import (
 	"io"
@@ -9,6 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/pg/pgtest"
 )
 
 func TestSourceThatReturnsNoSystemIdentifier(t *testing.T) {
@@ -37,7 +39,7 @@ func TestSourceThatReturnsNoSystemIdentifier(t *testing.T) {
 	}()
 	host, port, _ := net.SplitHostPort(listener.Addr().String())
 	source := pg.Conninfo{"host": host, "port": port, "user": pg.Superuser, "sslmode": "disable", pg.RequireAuth: "none"}
-	err = dir{}.checkSource(t.Context(), CloneOptions{Source: source})
+	err = pgtest.New(t, "b").Clone(t.Context(), standby.CloneOptions{Generation: 2, SystemID: 1, Source: source})
 	if err == nil || !strings.HasSuffix(err.Error(), "IDENTIFY_SYSTEM returned no row") {
 		t.Errorf("got %v, want an error about the missing row", err)
 	}

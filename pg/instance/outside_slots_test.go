@@ -1,4 +1,4 @@
-package outside_test
+package instance_test
 
 import (
 	"testing"
@@ -6,8 +6,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/outside"
 	"github.com/ramhq/ram/pg/pgtest"
 )
-
-func TestMain(m *testing.M) { pgtest.Main(m) }
 
 func TestTransferAndDropSlots(t *testing.T) {
 	if testing.Short() {
