@@ -212,7 +212,7 @@ func TestALostHostMayHaveBeenTheRaftLeader(t *testing.T) {
 	const follower = `  a     unknown  unreachable  10.0.0.11:5432         -  0/3402DA8    -    -  -      19s
   error    node a: its ramd does not respond [node_unreachable, for 13s]
 `
-	const leader = `  a     unknown  unreachable  10.0.0.11:5432         -  -            -    -  -    never
+	const leader = `  a     unknown  unreachable  10.0.0.11:5432         -  -            -    -  -    unknown
   error    node a: its ramd has not reported to the current Raft leader [node_unreachable, for 12s]
 `
 	if diff := cmp.Diff(normalize(follower), normalize(leader)); diff != "" {

@@ -55,7 +55,7 @@ var values = []replacement{
 	// Any of several observations can be the first to reveal a lost host.
 	{regexp.MustCompile(`(last failover .*, from node NODE): .*`), "$1"},
 	// If the lost host was also the Raft leader, the next leader has no report from it.
-	{regexp.MustCompile(`(?m)( unreachable +\S+ +-) +- (.*) never$`), "$1 LSN $2 DURATION"},
+	{regexp.MustCompile(`(?m)( unreachable +\S+ +-) +- (.*) unknown$`), "$1 LSN $2 DURATION"},
 	{regexp.MustCompile(`has not reported to the current Raft leader( \[node_unreachable)`), "does not respond$1"},
 	// A fast command shows no progress.
 	{regexp.MustCompile(`(?m)^\.\.\.\n`), ""},

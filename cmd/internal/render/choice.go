@@ -73,7 +73,7 @@ func choiceRule(in state.FailoverInput, chosen string) string {
 			break
 		}
 		// A set recurs if a standby has left and rejoined it.
-		if set := fmt.Sprintf("%d of %s", len(s.Members)-s.K+1, strings.Join(s.Members, ", ")); !slices.Contains(sets, set) {
+		if set := fmt.Sprintf("%d of the standbys %s", len(s.Members)-s.K+1, strings.Join(s.Members, ", ")); !slices.Contains(sets, set) {
 			sets = append(sets, set)
 		}
 		met = met && disconnectedOf(s, in) >= len(s.Members)-s.K+1

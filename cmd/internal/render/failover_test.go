@@ -140,7 +140,7 @@ func TestChoiceReportsUnmetRule(t *testing.T) {
   because   it is reachable
   may lose  writes after 0/60
   cause     failover from a, event 40: no heartbeat from a, data loss accepted by an operator; decided after 6.0s
-  rule      not met: 2 of b, c must disconnect from the old primary to guarantee that one of them has every acknowledged write
+  rule      not met: 2 of the standbys b, c must disconnect from the old primary to guarantee that one of them has every acknowledged write
 
   NODE  DISCONNECTED  TIMELINE  LSN   PRIORITY  ZONE  WHY
   b     yes                  1  0/60       100  -     it is reachable
@@ -154,7 +154,7 @@ func TestChoiceReportsUnmetRule(t *testing.T) {
 func TestChoiceRuleNamesEachSyncSetOnce(t *testing.T) {
 	both, one := state.SyncSet{K: 1, Members: []string{"b", "c"}}, state.SyncSet{K: 1, Members: []string{"b"}}
 	got := choiceRule(state.FailoverInput{SyncSets: []state.SyncSet{both, one, both, one}}, "b")
-	if want := "not met: 2 of b, c, and 1 of b must "; !strings.HasPrefix(got, want) {
+	if want := "not met: 2 of the standbys b, c, and 1 of the standbys b must "; !strings.HasPrefix(got, want) {
 		t.Errorf("got %q, want the prefix %q", got, want)
 	}
 }

@@ -97,7 +97,7 @@ func TestStatusListsProblems(t *testing.T) {
   a     primary  running      10.0.0.11:5432         2  0/5000060            -           -  -            0.0s
   b     standby  running      10.0.0.12:5432         2  0/5000000         96 B       36 MB  quorum       0.0s  settings need a restart; WAL replay is paused
   c     unknown  cloning      10.0.0.13:5432         -  -                    -           -  -            0.0s  cloning, 412 MB of 1.2 GB
-  d     unknown  unreachable  10.0.0.14:5432         -  -                    -           -  -           never
+  d     unknown  unreachable  10.0.0.14:5432         -  -                    -           -  -         unknown
   w     witness  voting       10.0.0.15              -  -                    -           -  -            0.0s
 
 Conditions:

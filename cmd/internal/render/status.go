@@ -262,10 +262,11 @@ func address(host string, port int) string {
 
 func dash(text string) string { return cmp.Or(text, "-") }
 
-// lastSeen formats the time since a node's last report. A negative value means that it has never reported.
+// lastSeen formats the time since a node's last report. A negative value means that the current Raft leader has no report,
+// although an earlier one may have had.
 func lastSeen(ms int64) string {
 	if ms < 0 {
-		return "never"
+		return "unknown"
 	}
 	return Elapsed(time.Duration(ms) * time.Millisecond)
 }

@@ -470,7 +470,7 @@ func restoreSteps(r restore.Request) (steps []string) {
 		steps = []string{fetch + online, replay, stop}
 	}
 	steps = append(steps,
-		"swap the data directories, and keep that of the primary: the restore can be canceled until this point",
+		"swap the data directories, and keep the primary's old one: the restore can be canceled until this point",
 		fmt.Sprintf("start node %s as the primary", r.Node))
 	if undo := r.Source.UndoBackup; undo != "" {
 		steps = append(steps, fmt.Sprintf("keep backup %s and its WAL for %d days or more, to allow reversing this restore",
