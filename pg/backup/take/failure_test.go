@@ -150,14 +150,17 @@ func TestFailureDuringABackup(t *testing.T) {
 		wantError(t, err, nil, "take another backup")
 		wantNoBackup(t, repository, entry)
 	})
-	t.Run("a database behind a link", func(t *testing.T) {
+	t.Run("data behind a link", func(t *testing.T) {
 		s := startPrimary(t)
-		dir := filepath.Join(s.data(), "base", "1")
-		must(t, errors.Join(os.Rename(dir, s.dir+"/moved"), os.Symlink(s.dir+"/moved", dir)))
-		repository, _ := newRepository(t, "zstd", false)
-		entry, err := Take(t.Context(), options(t, s, repository))
-		wantError(t, err, nil, dir+" is a link")
-		wantNoBackup(t, repository, entry)
+		for _, name := range []string{"base/1", "base/1/PG_VERSION", "global/pg_filenode.map", "pg_logical"} {
+			path, moved := filepath.Join(s.data(), name), filepath.Join(s.dir, "moved")
+			must(t, errors.Join(os.Rename(path, moved), os.Symlink(moved, path)))
+			repository, _ := newRepository(t, "zstd", false)
+			entry, err := Take(t.Context(), options(t, s, repository))
+			wantError(t, err, nil, path+" is a link")
+			wantNoBackup(t, repository, entry)
+			must(t, errors.Join(os.Remove(path), os.Rename(moved, path)))
+		}
 	})
 	t.Run("a repository that disappears", func(t *testing.T) {
 		s := startPrimary(t)

@@ -38,7 +38,8 @@ var (
 		"current_logfiles.tmp", "postgresql.auto.conf.tmp",
 	}
 	// dataPath matches the paths without which a backup cannot be restored.
-	dataPath = regexp.MustCompile(`^(base|global|pg_commit_ts|pg_multixact(/\w+)?|pg_tblspc|pg_twophase|pg_xact)(/(.*/)?\d[^/]*)?$`)
+	dataPath = regexp.MustCompile(`^(PG_VERSION|pg_logical(/.*)?)$|` +
+		`^(base|global|pg_commit_ts|pg_multixact(/\w+)?|pg_tblspc|pg_twophase|pg_xact)(/(.*/)?(\d|PG_|pg_filenode)[^/]*)?$`)
 	// temporaryFile matches the paths of the files of queries, of the cache of relation descriptors, and of temporary
 	// relations.
 	temporaryFile = regexp.MustCompile(`(^|/)(pgsql_tmp|pg_internal\.init)[^/]*$|` +
