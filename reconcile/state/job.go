@@ -192,6 +192,8 @@ func (r *Record) AdmitJob(j Job) error {
 		return err
 	}
 	if other, found := r.JobExcluding(j); found {
+		// The locks do not conflict, so the jobs concern the same backup.
+		other.Phase.Summary = "working on the same backup"
 		return other.Conflict()
 	}
 	return nil

@@ -274,7 +274,7 @@ func TestOutcomesOfOtherJobs(t *testing.T) {
 	}{
 		{"a verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "checked 5 pages", 0, "Done after 24s: backup 20261122T030000Z-daily was restored without an error (checked 5 pages).\n", ""},
 		{"a quick check", []string{"verify", "latest", "--quick"}, "POST /backup/verify", state.JobVerify, true, "3 parts", 0, "Done after 24s: the stored data of backup 20261122T030000Z-daily is undamaged (3 parts).\n", ""},
-		{"a failed verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "", 1, "See ramctrl backup show 20261122T030000Z-daily. If the backup is damaged, take a new one with: ramctrl backup create", "page 7 is damaged"},
+		{"a failed verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "", 1, "See ramctrl backup list. If it shows damage, take a new backup with: ramctrl backup create", "page 7 is damaged"},
 		{"a restore point", []string{"point", "daily"}, "POST /backup/point", state.JobRestorePoint, false, "", 0, "Done after 24s: restore point daily is at LSN 0/5000060.\nRestore the cluster to it with: ramctrl backup restore --to-point daily\n", ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -101,7 +101,8 @@ func afterFailure(j state.Job) string {
 	case state.JobBackup:
 		return "The failed backup does not appear in ramctrl backup list. Once this is resolved, run: ramctrl backup create"
 	case state.JobVerify:
-		return fmt.Sprintf("See ramctrl backup show %s. If the backup is damaged, take a new one with: ramctrl backup create", j.Backup)
+		// The cause can also be another backup, the WAL or the host.
+		return "See ramctrl backup list. If it shows damage, take a new backup with: ramctrl backup create"
 	case state.JobKeep:
 		return "Once this is resolved, run the command again"
 	case state.JobExtract:
