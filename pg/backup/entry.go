@@ -162,3 +162,11 @@ func (e Entry) DatabaseError() string {
 func (e Entry) HasDamagedObjects() bool {
 	return e.Verification != nil && e.Verification.Fault == FaultObjects
 }
+
+// HasDamageSince reports whether damaged objects have been recorded since an earlier reading of the same backup's entry.
+func (e Entry) HasDamageSince(earlier Entry) bool {
+	if !e.HasDamagedObjects() {
+		return false
+	}
+	return !earlier.HasDamagedObjects() || !e.Verification.At.Equal(earlier.Verification.At)
+}

@@ -287,6 +287,24 @@ func Prune(b spec.Backup, backups []state.CatalogBackup, now time.Time) (p Pruni
 	return p
 }
 
+// Confirm returns the part of p that the retention of b also requires for a later listing of the repository. A backup that
+// the listing lacks stays in Delete, because some of its objects may remain.
+func (p Pruning) Confirm(b spec.Backup, backups []state.CatalogBackup, now time.Time) (confirmed Pruning) {
+	current := Prune(b, backups, now)
+	for _, id := range p.Delete {
+		isListed := slices.ContainsFunc(backups, func(c state.CatalogBackup) bool { return c.ID == id })
+		if !isListed || slices.Contains(current.Delete, id) {
+			confirmed.Delete = append(confirmed.Delete, id)
+		}
+	}
+	for _, id := range p.Standalone {
+		if slices.Contains(current.Standalone, id) {
+			confirmed.Standalone = append(confirmed.Standalone, id)
+		}
+	}
+	return confirmed
+}
+
 // DeletionForbidden returns why an operator may not delete the backups with the given IDs, or an empty string. backups
 // is the catalog of the repository, oldest first. The newest usable backup that passed a restore test cannot be
 // deleted, nor can the only remaining usable backup (S7). A backup whose KeepUntil or UndoUntil is after now is

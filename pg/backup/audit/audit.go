@@ -62,8 +62,8 @@ type run struct {
 	record      backup.Audit
 	history     wal.ClusterHistory
 	segmentSize int64
-	backups     []backup.Entry
-	objects     []object // in the order of a pass
+	backups     []backup.Entry // those whose damage may be withdrawn
+	objects     []object       // in the order of a pass
 }
 
 // Run reads objects of one system. Damage is no error: Run records it, and withdraws the damage of objects that are intact
@@ -89,7 +89,8 @@ func Run(ctx context.Context, r *backup.Repository, o Options) (Result, error) {
 // listAgain replaces the listing and the record with current ones, and keeps the results of the reads.
 //
 // Retention deletes a backup's entry, or marks it as standalone, before it deletes the objects. An object that was missing
-// is therefore damaged only if a later listing still needs it.
+// is therefore damaged only if a later listing still needs it. Damage that another call has recorded meanwhile may be newer
+// than this call's read of the object, and so is never withdrawn.
 func (a *run) listAgain(ctx context.Context) error {
 	read := map[backup.Stored]object{}
 	for _, o := range a.objects {
@@ -97,19 +98,25 @@ func (a *run) listAgain(ctx context.Context) error {
 			read[o.Stored] = o
 		}
 	}
-	next := a.record.Next
+	earlier, earlierBackups := a.record, a.backups
 	a.objects, a.backups = nil, nil
 	if err := a.list(ctx); err != nil {
 		return err
 	}
 	for i, o := range a.objects {
-		if result, found := read[o.Stored]; found {
+		result, wasRead := read[o.Stored]
+		isUnchanged := a.record.Damaged[o.segment] == earlier.Damaged[o.segment]
+		if wasRead && (isUnchanged || result.fault != nil) {
 			a.objects[i] = result
 		}
 	}
+	a.backups = slices.DeleteFunc(a.backups, func(e backup.Entry) bool {
+		i := slices.IndexFunc(earlierBackups, func(b backup.Entry) bool { return b.ID == e.ID })
+		return i < 0 || e.HasDamageSince(earlierBackups[i])
+	})
 	if a.Bytes != 0 {
 		// Only a turn advances the pass.
-		a.record.Next = next
+		a.record.Next = earlier.Next
 	}
 	return nil
 }

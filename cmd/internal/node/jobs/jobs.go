@@ -335,7 +335,7 @@ func (r Runner) prune(ctx context.Context, job state.Job, progress Progress) (st
 	}
 	defer repository.Close()
 	// This omits the backups that are still to be kept, which the leader's catalog may not show.
-	job.Delete, result.Warning, err = prepareDeletion(ctx, repository, job)
+	job.Delete, result.Warning, err = r.prepareDeletion(ctx, repository, job)
 	if err != nil {
 		return result, err
 	}

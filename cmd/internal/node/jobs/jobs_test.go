@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // newJobRunner returns a Runner without a server, and its empty repository "main".
@@ -160,5 +161,61 @@ func TestOnlyDamageThatTwoSurveysFindIsReported(t *testing.T) {
 		if got != want || len(results) > 0 {
 			t.Errorf("surveys %q: got %q with %d surveys left, want %q", surveys, got, len(results), want)
 		}
+	}
+}
+
+// publish adds backups of the block nightly, one for each day, and returns their entries.
+func publish(t *testing.T, repository *backup.Repository, days ...int) (entries []backup.Entry) {
+	t.Helper()
+	for _, day := range days {
+		at := time.Date(2026, 11, day, 2, 0, 0, 0, time.UTC)
+		e := backup.Entry{
+			ID: at.Format("20060102T150405Z-nightly"), Name: "nightly", Timeline: 1, StartLSN: 0x100, SegmentSize: 1 << 20,
+			Started: at, Finished: at,
+		}
+		if err := repository.Publish(t.Context(), e); err != nil {
+			t.Fatal(err)
+		}
+		entries = append(entries, e)
+	}
+	return entries
+}
+
+var damagedPack = backup.Verification{At: time.Now(), Fault: backup.FaultObjects, Error: "a pack is damaged"}
+
+func TestRetentionConsidersDamageThatTheClusterStateLacks(t *testing.T) {
+	r, repository := newJobRunner(t)
+	block := spec.Backup{Name: "nightly", Repository: "main", Schedule: "0 2 * * *", Timezone: "UTC", Keep: spec.Keep{Last: 1}}
+	r.env.Record().Spec.Backups = []spec.Backup{block}
+	all := publish(t, repository, 20, 21, 22)
+	if err := repository.SaveVerification(t.Context(), all[2].ID, damagedPack); err != nil {
+		t.Fatal(err)
+	}
+	for _, job := range []state.Job{{Standalone: []string{all[1].ID}}, {Delete: []string{all[0].ID, all[1].ID}}} {
+		job.Kind, job.Repository, job.Schedule, job.Started = state.JobPrune, "main", "nightly", time.Now()
+		if _, err := r.RunJob(t.Context(), job, func(string, pg.Bytes, pg.Bytes) {}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	left, err := repository.Backups(t.Context())
+	if err != nil || len(left) != 2 || left[0].ID != all[1].ID || left[0].Retention.Standalone {
+		t.Errorf("the repository has %+v, %v; want the damaged backup, and the one before it with its WAL", left, err)
+	}
+}
+
+func TestASuccessReplacesOnlyDamageFromBeforeTheVerification(t *testing.T) {
+	r, repository := newJobRunner(t)
+	atStart := publish(t, repository, 20)[0]
+	if err := repository.SaveVerification(t.Context(), atStart.ID, damagedPack); err != nil {
+		t.Fatal(err)
+	}
+	// The second verification begins with the damage that was recorded during the first.
+	for _, wantPassed := range []bool{false, true} {
+		_, fault := r.saveVerification(t.Context(), repository, atStart, state.JobResult{Backup: atStart.ID}, backup.Verification{}, nil)
+		stored, err := repository.Backup(t.Context(), atStart.ID)
+		if err != nil || (fault == nil) != wantPassed || stored.Verification.OK != wantPassed {
+			t.Errorf("the verification returns %v, and stores %+v, %v; want passed = %t", fault, stored.Verification, err, wantPassed)
+		}
+		atStart = stored
 	}
 }

@@ -9,7 +9,9 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // keep stores the time until which a backup is kept regardless of the retention policy.
@@ -37,28 +39,49 @@ func updateRetention(ctx context.Context, repository *backup.Repository, id stri
 }
 
 // prepareDeletion marks the backups that a prune job makes standalone, and returns the IDs of the backups that the job
-// may delete. It rereads the catalog from the repository: a job may have set a KeepUntil and been killed before it
-// reported its result, and the catalog in the cluster state then lacks that KeepUntil. A standalone backup is kept
-// without the WAL that follows it. warning names a backup that was omitted from ids.
-func prepareDeletion(ctx context.Context, repository *backup.Repository, job state.Job) (ids []string, warning string, err error) {
-	for _, id := range job.Standalone {
+// may delete. A standalone backup is kept without the WAL that follows it. warning names a backup that is omitted from ids
+// because it is kept until a date.
+//
+// The job was planned with the catalog in the cluster state. That lacks the findings of a verification in progress, and the
+// changes of a job that was killed, so the repository is listed again (S7).
+func (r Runner) prepareDeletion(
+	ctx context.Context, repository *backup.Repository, job state.Job,
+) (ids []string, warning string, err error) {
+	catalog, err := repositories.CatalogOf(ctx, repository)
+	if err != nil {
+		return nil, "", err
+	}
+	pruning := backups.Pruning{Delete: slices.Clone(job.Delete), Standalone: job.Standalone}
+	for _, b := range catalog.Backups {
+		if i := slices.Index(pruning.Delete, b.ID); i >= 0 && b.KeepUntil.After(job.Started) {
+			pruning.Delete = slices.Delete(pruning.Delete, i, i+1)
+			warning = fmt.Sprintf("backup %s was not deleted, because it is kept until %s", b.ID, b.KeepUntil.Format(time.RFC3339))
+		}
+	}
+	if job.Schedule != "" {
+		pruning = confirmRetention(r.env.Record(), job, pruning, catalog.Backups)
+	}
+	for _, id := range pruning.Standalone {
 		err := updateRetention(ctx, repository, id, func(r *backup.Retention) { r.Standalone = true })
 		if err != nil && !errors.Is(err, backup.ErrNotFound) {
 			return nil, "", err
 		}
 	}
-	catalog, err := repositories.CatalogOf(ctx, repository)
-	if err != nil {
-		return nil, "", err
+	return pruning.Delete, warning, nil
+}
+
+// confirmRetention returns the part of a pruning that the job's backup block requires for the listed backups.
+func confirmRetention(rec *state.Record, job state.Job, p backups.Pruning, listed []state.CatalogBackup) backups.Pruning {
+	i := slices.IndexFunc(rec.Spec.Backups, func(b spec.Backup) bool { return b.Name == job.Schedule })
+	if i < 0 {
+		// The block has been removed, so its backups no longer expire.
+		return backups.Pruning{}
 	}
-	ids = slices.Clone(job.Delete)
-	for _, b := range catalog.Backups {
-		if i := slices.Index(ids, b.ID); i >= 0 && b.KeepUntil.After(job.Started) {
-			ids = slices.Delete(ids, i, i+1)
-			warning = fmt.Sprintf("backup %s was not deleted, because it is kept until %s", b.ID, b.KeepUntil.Format(time.RFC3339))
-		}
+	var relative []state.CatalogBackup
+	for _, b := range listed {
+		relative = append(relative, b.RelativeTo(rec))
 	}
-	return ids, warning, nil
+	return p.Confirm(rec.Spec.Backups[i], relative, job.Started)
 }
 
 // extendLocks extends the object locks of a repository after a backup. A failure is only a warning, because the backup

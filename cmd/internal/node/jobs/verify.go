@@ -104,7 +104,7 @@ func (r Runner) testRestore(
 	if sampled > 0 {
 		result.Text += fmt.Sprintf(", compared a sample of %d pages with node %s", sampled, r.env.Node)
 	}
-	result, err = r.saveVerification(ctx, repository, result, backup.Verification{
+	result, err = r.saveVerification(ctx, repository, entry, result, backup.Verification{
 		Took: time.Since(started), RestoredLSN: checked.LSN, Timeline: checked.Timeline,
 		Pages: checked.Pages, Indexes: checked.Indexes, AmcheckDatabases: checked.Databases, Fault: fault,
 		FetchTime: test.fetchTime, ReplayTime: test.replayTime,
@@ -145,7 +145,7 @@ func (r Runner) checkStored(
 		if ctx.Err() != nil || !isBackupFault(err) {
 			return result, err
 		}
-		return r.saveVerification(ctx, repository, result, backup.Verification{Took: time.Since(started)}, err)
+		return r.saveVerification(ctx, repository, entry, result, backup.Verification{Took: time.Since(started)}, err)
 	}
 	result.Text = text
 	return result, nil
@@ -167,10 +167,11 @@ func (r Runner) checkObjectsAndMap(
 	return text, err
 }
 
-// saveVerification stores the result of a verification with the backup. fault is nil if the backup is valid. If the
-// repository is read-only, the result is only returned.
+// saveVerification stores the result of a verification with the backup, whose entry is from the start of the verification.
+// fault is nil if the backup is valid. If the repository is read-only, the result is only returned.
 func (r Runner) saveVerification(
-	ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error,
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, result state.JobResult, v backup.Verification,
+	fault error,
 ) (state.JobResult, error) {
 	if repository.ReadOnly() {
 		return result, fault
@@ -184,11 +185,26 @@ func (r Runner) saveVerification(
 		}
 		fault = fmt.Errorf("backup %s: %w", result.Backup, damage) // Record has added the affected backups to the message
 		v.Fault = backup.FaultObjects
+	} else if err := checkNoNewDamage(ctx, repository, entry); err != nil {
+		return result, errors.Join(fault, err)
 	}
 	if fault != nil {
 		v.Error = fault.Error()
 	}
 	return result, errors.Join(fault, repository.SaveVerification(ctx, result.Backup, v))
+}
+
+// checkNoNewDamage returns an error if another job has recorded damaged objects of a backup since its entry was read. A
+// verification may have read the objects before they were damaged, so its result must not replace that one.
+func checkNoNewDamage(ctx context.Context, repository *backup.Repository, entry backup.Entry) error {
+	current, err := repository.Backup(ctx, entry.ID)
+	if err != nil {
+		return err
+	}
+	if current.HasDamageSince(entry) {
+		return fmt.Errorf("backup %s was found to be damaged meanwhile: %s", entry.ID, current.Verification.Error)
+	}
+	return nil
 }
 
 // isBackupFault reports whether an error is caused by the backup rather than by the host that restores it.

@@ -300,6 +300,26 @@ func TestAnAuditKeepsWhatAnotherHasFoundMeanwhile(t *testing.T) {
 	}
 }
 
+func TestAnAuditDoesNotWithdrawDamageThatIsNewerThanItsReads(t *testing.T) {
+	s := newShelf(t)
+	total := s.audit(audit.Options{All: true}).Retained
+	_, err := audit.Run(t.Context(), s.r, audit.Options{All: true, Workers: 1, Progress: func(read pg.Bytes) {
+		if read == total {
+			s.damage("wal/*/*/*08.*", flipLast)
+			s.damage("data/*-a/*.pack*", flipLast)
+			s.audit(audit.Options{All: true})
+		}
+	}})
+	s.must(err)
+	record, err := s.r.Audit(t.Context())
+	s.must(err)
+	entries, err := s.r.Backups(t.Context())
+	s.must(err)
+	if len(record.Damaged) != 1 || !entries[0].HasDamagedObjects() {
+		t.Errorf("the damaged segments are %v, and the first backup has %+v; want both damaged", record.Damaged, entries[0].Verification)
+	}
+}
+
 // ram 0.2.0 and 0.3.0 have recorded damage without a kind.
 func TestAVanishedBackupStaysKnownWhateverItsReasonSays(t *testing.T) {
 	for _, kind := range []state.DamageKind{state.MissingBackup, ""} {
