@@ -27,8 +27,12 @@ type Secrets struct {
 	Superuser   string `json:"superuser"`
 	Replication string `json:"replication"`
 	// PasswordKey is the age identity that decrypts the passwords in the spec. It comes from the cluster key file,
-	// if that has one. A rotation keeps it, because specs in Git depend on it.
+	// if that has one. Specs in Git depend on it, so a rotation keeps it unless that file has a new one.
 	PasswordKey string `json:"password_key,omitempty"`
+	// RetiredPasswordKeys has the earlier values of PasswordKey, oldest first. They still decrypt the passwords of the
+	// current spec, but a plan rejects any other password that needs one. Spaces separate the keys, so that Secrets is
+	// comparable.
+	RetiredPasswordKeys string `json:"retired_password_keys,omitempty" since:"9"`
 	// CA is zero if the hosts have no cluster key.
 	CA DerivedCA `json:"ca,omitzero"`
 }
@@ -44,6 +48,11 @@ type DerivedCA struct {
 
 // CASecret returns the secret of the CA in ca.crt. Without a cluster key, that is the CA of the members.
 func (s Secrets) CASecret() string { return cmp.Or(s.CA.Secret, s.PeerToken) }
+
+// PasswordKeys returns the retired password keys, oldest first, and then PasswordKey, even if that is empty.
+func (s Secrets) PasswordKeys() []string {
+	return append(strings.Fields(s.RetiredPasswordKeys), s.PasswordKey)
+}
 
 // String masks the secrets.
 func (Secrets) String() string { return "(secrets)" }
@@ -115,8 +124,8 @@ func (r *Record) AcceptedSecrets() []Secrets {
 func (r *Record) HasSecretIn(text string) bool {
 	isInText := func(secret string) bool { return secret != "" && strings.Contains(text, secret) }
 	for _, s := range r.AcceptedSecrets() {
-		own := []string{s.AdminToken, s.PeerToken, s.Superuser, s.Replication, s.PasswordKey, s.CA.Secret, s.Pooler()}
-		if slices.ContainsFunc(own, isInText) {
+		own := []string{s.AdminToken, s.PeerToken, s.Superuser, s.Replication, s.CA.Secret, s.Pooler()}
+		if slices.ContainsFunc(append(own, s.PasswordKeys()...), isInText) {
 			return true
 		}
 	}

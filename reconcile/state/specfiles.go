@@ -41,9 +41,10 @@ func SpecFilesOf(c *spec.Cluster, n spec.Node) (files []SpecFile) {
 type FileVersion string
 
 // FileVersion returns the version of a file with the given content, in which trailing line ends do not count. It is a
-// MAC, so that a guess of the content cannot be tested without the cluster's secrets. Its key survives their rotation.
+// MAC, so that a guess of the content cannot be tested without the cluster's secrets. Its key is the cluster's first
+// password key, so that a rotation does not make an outdated copy of a file appear as a later version.
 func (s Secrets) FileVersion(name string, content []byte) FileVersion {
-	mac := hmac.New(sha256.New, []byte(s.PasswordKey))
+	mac := hmac.New(sha256.New, []byte(s.PasswordKeys()[0]))
 	mac.Write([]byte("ram: version of the file " + name + "\x00"))
 	mac.Write(bytes.TrimRight(content, "\r\n"))
 	return FileVersion(hex.EncodeToString(mac.Sum(nil)[:8]))

@@ -65,6 +65,10 @@ func TestAFileVersionDependsOnTheClustersKey(t *testing.T) {
 	if version("one", "secret") != version("one", "secret\n") {
 		t.Error("a line end changes the version, although the password is the same")
 	}
+	rotated := state.Secrets{PasswordKey: "three", RetiredPasswordKeys: "one two"}
+	if rotated.FileVersion("/etc/ram/app.password", []byte("secret")) != version("one", "secret") {
+		t.Error("a rotation of the key changes the version, although the password is the same")
+	}
 }
 
 func TestEachHostNeedsOnlyTheFilesThatItUses(t *testing.T) {

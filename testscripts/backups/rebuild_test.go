@@ -19,8 +19,8 @@ import (
 )
 
 // exampleRepository returns a Git repository with examples/gitops, in which only the addresses, paths and sizes of the
-// staging cluster are adapted to this machine.
-func exampleRepository(t *testing.T, c *cluster.Cluster, backups, backupKey string) *gittest.Repo {
+// staging cluster are adapted to this machine, and blocks is added to that cluster.
+func exampleRepository(t *testing.T, c *cluster.Cluster, backups, backupKey, blocks string) *gittest.Repo {
 	t.Helper()
 	repo := gittest.New(t)
 	if err := os.CopyFS(repo.Dir, os.DirFS("../../examples/gitops")); err != nil {
@@ -44,7 +44,7 @@ func exampleRepository(t *testing.T, c *cluster.Cluster, backups, backupKey stri
 			"s3://example-backups/staging?region=eu-north-1": backups,
 			`"4GB"`:     `"256MB"`,
 			"10.1.0.11": c.Host("a"), "10.1.0.12": c.Host("b"), "10.1.0.13": c.Host("c"),
-			"{}": "{\nfailover {\nautomatic = false\ndetect = \"3s\"\nlease = \"9s\"\n}\n}",
+			"{}": "{\nfailover {\nautomatic = false\ndetect = \"3s\"\nlease = \"9s\"\n}\n" + blocks + "}",
 		},
 	} {
 		content, err := os.ReadFile(filepath.Join(repo.Dir, file))
@@ -68,10 +68,15 @@ func TestRebuildDrill(t *testing.T) {
 	// Only Git, the backup repository and this directory survive the hosts.
 	kept := t.TempDir()
 	clusterKey, backupKey, caFile := filepath.Join(kept, "orders.key"), filepath.Join(kept, "backup.key"), filepath.Join(kept, "ca.crt")
-	c.CtlOK("keygen", clusterKey)
+	var key struct {
+		PublicKey string `json:"public_key"`
+	}
+	c.CtlJSON(&key, "keygen", clusterKey)
 	c.CtlOK("backup", "keygen", "--out", backupKey)
 	_, backups := cluster.EmptyRepository(t)
-	repo := exampleRepository(t, c, backups, backupKey)
+	// The cluster is lost before this password has followed the rotation of its key.
+	role := fmt.Sprintf("role \"etl\" { password = %q }\n", cluster.Encrypted(t, cluster.Environment(), "0", "--key", key.PublicKey))
+	repo := exampleRepository(t, c, backups, backupKey, role)
 	head := repo.Commit("create the clusters")
 	startFromGit := func() {
 		for _, node := range cluster.ABC {
@@ -96,6 +101,12 @@ func TestRebuildDrill(t *testing.T) {
 		return count
 	}
 	const insert = "WITH added AS (INSERT INTO orders SELECT generate_series(1, 100) RETURNING 1) SELECT count(*) FROM added"
+	awaitWarning := func(text string) {
+		c.Until("the status has the warning: "+text, func() bool {
+			s, ok := c.Status()
+			return ok && strings.Contains(fmt.Sprint(s.Warnings), text)
+		})
+	}
 	var pipeline string
 	var ca []byte
 
@@ -115,7 +126,8 @@ func TestRebuildDrill(t *testing.T) {
 			return text
 		}
 		first := string(readCA())
-		c.CtlOK("keygen", "--rotate", clusterKey)
+		c.CtlOK("keygen", "--rotate", "--password-key", clusterKey)
+		awaitWarning("all nodes have the new cluster key")
 		c.CtlOK("keygen", "--drop-old", clusterKey)
 		c.CtlOK("secrets", "rotate", "--auto-approve")
 		c.Until("ca.crt no longer has the first CA", func() bool {
@@ -150,6 +162,9 @@ func TestRebuildDrill(t *testing.T) {
 			t.Fatalf("connect to the API: %v", err)
 		}
 		api.Close()
+	})
+	c.Part("the retired key still decrypts the spec", func(*testing.T) {
+		awaitWarning("a retired key can decrypt the passwords of these roles: etl")
 	})
 	c.Part("the rebuild reports that tokens must be created again", func(t *testing.T) {
 		cluster.CheckContains(t, c.CtlOK("events"), "ramctrl secrets token create")

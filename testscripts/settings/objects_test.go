@@ -125,11 +125,20 @@ func TestDeclaredObjects(t *testing.T) {
 		t.Fatal("the first spec has not created the roles and their database")
 	}
 
+	withETL := func(password, more string) string {
+		return version("extension \"pg_stat_statements\" {}\npublication \"cdc\" { all_tables = true }",
+			fmt.Sprintf("role \"etl\" {\nlogin = true\npassword = %q\n}\n", password)+cdcSlot+more).String()
+	}
+	firstOfETL := cluster.Encrypted(t, c.CtlEnv(), "2")
+	awaitWarning := func(text string, want bool) {
+		c.Until(fmt.Sprintf("the warning %q is shown: %t", text, want), func() bool {
+			s, ok := c.Status()
+			return ok && strings.Contains(fmt.Sprint(s.Warnings), text) == want
+		})
+	}
+
 	c.Part("an extension is created after its restart, and a slot after its publication", func(t *testing.T) {
-		next := version("extension \"pg_stat_statements\" {}\npublication \"cdc\" { all_tables = true }",
-			fmt.Sprintf("role \"etl\" {\nlogin = true\npassword = %q\n}\n", cluster.Encrypted(t, c.CtlEnv(), "2"))+
-				cdcSlot)
-		r := c.Apply(next.String())
+		r := c.Apply(withETL(firstOfETL, ""))
 		checkOutput(t, r, 0, `CREATE ROLE "etl" LOGIN;`, `ALTER ROLE "etl" PASSWORD '(sensitive)';`,
 			`CREATE EXTENSION "pg_stat_statements"`,
 			"pg_create_logical_replication_slot('cdc'")
@@ -175,18 +184,36 @@ func TestDeclaredObjects(t *testing.T) {
 		if err := errors.Join(os.Link(keyFile, kept), os.Rename(other, keyFile)); err != nil {
 			t.Fatal(err)
 		}
-		awaitWarning := func(want bool) {
-			c.Until(fmt.Sprint("the warning is shown: ", want), func() bool {
-				s, ok := c.Status()
-				return ok && strings.Contains(fmt.Sprint(s.Warnings), "cannot decrypt the passwords") == want
-			})
-		}
-		awaitWarning(true)
+		awaitWarning("another key for passwords", true)
 		if err := os.Rename(kept, keyFile); err != nil {
 			t.Fatal(err)
 		}
-		awaitWarning(false)
+		awaitWarning("another key for passwords", false)
 		c.CheckHealthy()
+	})
+	c.Part("a retired password key decrypts only the passwords that roles already have", func(t *testing.T) {
+		c.CtlJSON(&key, "secrets", "keygen", "--rotate", "--password-key", keyFile)
+		awaitWarning("all nodes have the new cluster key", true)
+		c.CtlOK("secrets", "keygen", "--drop-old", keyFile)
+		checkOutput(t, c.Ctl("secrets", "rotate", "--auto-approve"), 0, "a new key for the passwords in the spec")
+		if got := strings.TrimSpace(c.CtlOK("encrypt", "--show-key")); got != key.PublicKey {
+			t.Errorf("the public key is %s, want %s", got, key.PublicKey)
+		}
+		const retired = "a retired key can decrypt the passwords of these roles: etl"
+		awaitWarning(retired, true)
+
+		// A ramd that starts has not decrypted the password before.
+		c.Stop("c")
+		c.Start("c")
+		c.CheckHealthy()
+		c.Apply(withETL(firstOfETL, `role "unrelated" {}`+"\n"))
+
+		c.Apply(withETL(cluster.Encrypted(t, c.CtlEnv(), "4"), ""))
+		if !canLogIn("etl", "4") {
+			t.Error("the password for the new key has not taken effect")
+		}
+		awaitWarning(retired, false)
+		checkOutput(t, c.TryApply(withETL(firstOfETL, "")), 1, ".hcl:", "a key that this cluster has retired")
 	})
 	c.Part("a library stays preloaded without its block", func(t *testing.T) {
 		started := c.StartedAt(cluster.ABC...)

@@ -42,8 +42,8 @@ var securityRules = []rule{
 	},
 	{
 		code:      "password_key",
-		meaning:   "A host's cluster key file cannot decrypt the passwords in the spec.",
-		remedy:    "Give every host the same, complete key file, as the message describes.",
+		meaning:   "A host's cluster key file, or a password in the spec, does not match the cluster's key for passwords.",
+		remedy:    "Restore the file, or complete the [rotation](access.md#encrypted-passwords).",
 		onCluster: checkPasswordKeys, delay: longDelay,
 	},
 }
@@ -149,19 +149,26 @@ func checkKeys(c *cluster) List {
 }
 
 // checkPasswordKeys is needed because the running cluster uses the copy of the key in the cluster state. A lost key
-// would otherwise be noticed only after a restore.
+// would otherwise be noticed only after a restore. It also reports the passwords that a retired key still decrypts.
 func checkPasswordKeys(c *cluster) List {
-	var lacking []string
+	var lacking, retired []string
 	for _, n := range c.reachable {
 		if n.view.Report.LacksPasswordKey {
 			lacking = append(lacking, n.name)
 		}
+		retired = append(retired, n.view.Report.RetiredPasswords...)
 	}
-	if len(lacking) == 0 || !slices.ContainsFunc(c.rec.Spec.Roles, func(r spec.Role) bool { return r.Password != "" }) {
+	if len(lacking) > 0 && slices.ContainsFunc(c.rec.Spec.Roles, func(r spec.Role) bool { return r.Password != "" }) {
+		return warning(have(lacking)+" a cluster key file with another key for passwords than the cluster's, so a cluster "+
+			"restored with it may be unable to decrypt the spec",
+			"restore the right file; to rotate to a new key, give every host its file, and run ramctrl secrets rotate")
+	}
+	if len(retired) == 0 {
 		return nil
 	}
-	return warning(have(lacking)+" a cluster key file that cannot decrypt the passwords in the spec, so a cluster restored "+
-		"with it could not either", "restore the original file, or use password_file")
+	slices.Sort(retired)
+	return warning("a retired key can decrypt the passwords of these roles: "+strings.Join(slices.Compact(retired), ", "),
+		"encrypt a new password for each with ramctrl secrets encrypt, and apply the spec")
 }
 
 func have(nodes []string) string {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
@@ -49,6 +50,37 @@ func Start(rec *state.Record, to state.Secrets) (state.StateChange, error) {
 	}, nil
 }
 
+// passwordKeyFormat is the first format with state.Secrets.RetiredPasswordKeys.
+const passwordKeyFormat = 9
+
+// WithPasswordKeys returns to with the password keys that the cluster has after the rotation. inFile is the password key
+// in the leader's key file, or empty, and to.CA must be derived from that file. If the cluster has never had inFile, it
+// becomes the password key, and the present one is retired. That is an error while the cluster's format is too old, or
+// while a reachable member has another key file.
+func WithPasswordKeys(rec *state.Record, obs state.Observed, to state.Secrets, inFile string) (state.Secrets, error) {
+	known := rec.Secrets.PasswordKeys()
+	// An outdated file must not bring back a retired key, which may be exposed.
+	if inFile == "" || slices.Contains(known, inFile) {
+		to.PasswordKey = rec.Secrets.PasswordKey
+		to.RetiredPasswordKeys = rec.Secrets.RetiredPasswordKeys
+		return to, nil
+	}
+	if rec.Format < passwordKeyFormat {
+		return state.Secrets{}, fmt.Errorf("the cluster key file has a new key for passwords, which needs cluster version %d, "+
+			"but the cluster has version %d: upgrade ramd on every node", passwordKeyFormat, rec.Format)
+	}
+	// A wrong file on one host must not retire the key, because that cannot be undone.
+	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {
+		if view := obs.Nodes[name]; view.Reachable && view.Report.KeyID != to.CA.KeyID {
+			return state.Secrets{}, fmt.Errorf("the Raft leader's cluster key file has a new key for passwords, but node %s "+
+				"does not report that file: copy the same file to every host, and repeat the command", name)
+		}
+	}
+	to.PasswordKey = inFile
+	to.RetiredPasswordKeys = strings.Join(known, " ")
+	return to, nil
+}
+
 // Lags reports whether a node has yet to apply the latest change of a rotation.
 func Lags(rec *state.Record, r state.Report) bool {
 	return rec.Rotation.InProgress() && r.SecretsVersion != rec.Rotation.Version
@@ -75,17 +107,26 @@ func next(in operation.Input) (r operation.Result) {
 		steps[1].After = []string{steps[0].ID}
 	} else {
 		steps = steps[1:]
-		update = in.Finish(state.OutcomeDone, "the cluster has new tokens and passwords")
-		update.Event = &state.Event{
-			Kind: state.EventSecrets, Severity: state.Info,
-			Message: "the cluster has new tokens and passwords, and rejects the old ones",
-		}
+		update = finish(in)
 	}
 	steps[0].WaitingFor = awaited(in)
 	if steps[0].WaitingFor == "" {
 		steps[0].Change = &state.StateChange{Operation: update, SecretsVersion: in.Record.Rotation.Version}
 	}
 	return operation.Result{Steps: steps}
+}
+
+// finish returns the update that ends a rotation successfully.
+func finish(in operation.Input) *state.OperationUpdate {
+	outcome := "the cluster has new tokens and passwords"
+	event := state.Event{Kind: state.EventSecrets, Severity: state.Info, Message: outcome + ", and rejects the old ones"}
+	if previous := in.Record.Rotation.Previous; previous != nil && previous.PasswordKey != in.Record.Secrets.PasswordKey {
+		outcome += ", and a new key for the passwords in the spec"
+		event.Reason = "the key for the passwords in the spec is new too"
+	}
+	update := in.Finish(state.OutcomeDone, outcome)
+	update.Event = &event
+	return update
 }
 
 // awaited returns the condition that the next change waits for, or an empty string. Every member must have applied the

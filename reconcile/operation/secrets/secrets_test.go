@@ -79,3 +79,44 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 		})
 	}
 }
+
+func TestThePasswordKeyFollowsTheKeyFile(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	for _, c := range []struct {
+		rule, inFile string
+		format       int
+		keyIDOfC     string
+		seen         string
+		want         string // all password keys, or a part of the error
+	}{
+		{"a cluster without a key file keeps its key", "", 9, "id", "", "old present"},
+		{"an unchanged file keeps the key", "present", 9, "id", "", "old present"},
+		{"an outdated file does not bring back a retired key", "old", 9, "id", "", "old present"},
+		{"a new key retires the present one", "new", 9, "id", "", "old present new"},
+		{"a new key needs the same file on every host", "new", 9, "other", "", "node c does not report that file"},
+		{"the file of an unreachable node is unknown", "new", 9, "other", "c silent 1m", "old present new"},
+		{"a new key needs the cluster version", "new", 8, "id", "", "needs cluster version 9"},
+		{"other rotations do not need it", "present", 8, "other", "", "old present"},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			rec, obs := *w.Record, reconciletest.Observe(t, w, c.seen)
+			rec.Format = c.format
+			rec.Secrets = state.Secrets{PasswordKey: "present", RetiredPasswordKeys: "old"}
+			for name, id := range map[string]string{"a": "id", "b": "id", "c": c.keyIDOfC} {
+				v := obs.Nodes[name]
+				v.Report.KeyID = id
+				obs.Nodes[name] = v
+			}
+			to, err := secrets.WithPasswordKeys(&rec, obs, state.Secrets{CA: state.DerivedCA{KeyID: "id"}}, c.inFile)
+			if err != nil {
+				if !strings.Contains(err.Error(), c.want) {
+					t.Errorf("got the error %q, want %q", err, c.want)
+				}
+				return
+			}
+			if got := strings.Join(to.PasswordKeys(), " "); got != c.want {
+				t.Errorf("got the keys %q, want %q", got, c.want)
+			}
+		})
+	}
+}

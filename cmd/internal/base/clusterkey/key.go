@@ -25,6 +25,10 @@ import (
 // prefix starts each line that holds a key. The number is the format version.
 const prefix = "ram-cluster-key-1:"
 
+// retiredPrefix starts each line that holds a retired password key. For ram 0.3 and earlier, which reject a file with a
+// second password key, such a line is a comment.
+const retiredPrefix = "# Retired: "
+
 const header = `# Key of a ram cluster. Every host of the cluster needs a copy of this file, owned by the
 # user of ramd, mode 0600. Whoever has it can pretend to be a host of the cluster, and
 # can decrypt the passwords in its spec.
@@ -38,32 +42,47 @@ type contents struct {
 	keys []string // newest first
 	// passwordKey is empty if the file has none.
 	passwordKey string
+	// retired has the earlier password keys, oldest first. A cluster that is rebuilt from the file may still need them.
+	retired []string
 }
 
 // Create writes a new key and a new password key to a new file that only its owner can read. If the file exists, it
 // returns an error that wraps fs.ErrExist.
 func Create(path string) error {
-	return secretfile.Create(path, contents{[]string{newKey()}, password.NewKey()}.encode())
+	return secretfile.Create(path, contents{keys: []string{newKey()}, passwordKey: password.NewKey()}.encode())
 }
 
 // Rotate adds a new key to the file, keeps the previous one and drops any older ones. It preserves the file's owner
-// and the password key, and fails if the file is not a valid key file.
+// and the password keys, and fails if the file is not a valid key file.
 func Rotate(path string) error {
-	return change(path, func(keys []string) []string { return []string{newKey(), keys[0]} })
+	return change(path, (*contents).rotate)
 }
 
-// DropOld removes all but the newest key from the file. It preserves the file's owner and the password key, and
+// RotateWithPasswordKey is like Rotate, but also adds a new password key, and retires the present one.
+func RotateWithPasswordKey(path string) error {
+	return change(path, func(c *contents) {
+		c.rotate()
+		if c.passwordKey != "" {
+			c.retired = append(c.retired, c.passwordKey)
+		}
+		c.passwordKey = password.NewKey()
+	})
+}
+
+func (c *contents) rotate() { c.keys = []string{newKey(), c.keys[0]} }
+
+// DropOld removes all but the newest key from the file. It preserves the file's owner and the password keys, and
 // fails if the file is not a valid key file.
 func DropOld(path string) error {
-	return change(path, func(keys []string) []string { return keys[:1] })
+	return change(path, func(c *contents) { c.keys = c.keys[:1] })
 }
 
-func change(path string, next func(keys []string) []string) error {
+func change(path string, edit func(*contents)) error {
 	c, err := read(path)
 	if err != nil {
 		return err
 	}
-	c.keys = next(c.keys)
+	edit(&c)
 	before, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -93,6 +112,9 @@ func (c contents) encode() string {
 		text += "# Public key for ramctrl secrets encrypt --key: " + password.PublicKey(c.passwordKey) + "\n"
 		text += c.passwordKey + "\n"
 	}
+	for _, key := range c.retired {
+		text += retiredPrefix + key + "\n"
+	}
 	return text
 }
 
@@ -112,7 +134,10 @@ func decode(path, text string) (c contents, err error) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		key, isKey := strings.CutPrefix(line, prefix)
+		retired, isRetired := strings.CutPrefix(line, retiredPrefix)
 		switch b, err := hex.DecodeString(key); {
+		case isRetired && password.PublicKey(retired) != "":
+			c.retired = append(c.retired, retired)
 		case line == "" || strings.HasPrefix(line, "#"):
 		case isKey && err == nil && len(b) == 32:
 			c.keys = append(c.keys, strings.ToLower(key))
@@ -175,6 +200,12 @@ func (f *File) Keys() []string {
 func (f *File) PasswordKey() string {
 	c, _ := f.refresh()
 	return c.passwordKey
+}
+
+// RetiredPasswordKeys returns the earlier values of PasswordKey, oldest first.
+func (f *File) RetiredPasswordKeys() []string {
+	c, _ := f.refresh()
+	return c.retired
 }
 
 // Problem returns the reason why the current content of the file is unusable, or nil.

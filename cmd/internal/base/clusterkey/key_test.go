@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -90,5 +91,33 @@ func TestInvalidKeyFiles(t *testing.T) {
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), key[2:])) {
 			t.Errorf("%q with mode %o: %v", c.text, c.mode, err)
 		}
+	}
+}
+
+func TestFileKeepsRetiredPasswordKeys(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "orders.key")
+	if err := clusterkey.Create(path); err != nil {
+		t.Fatal(err)
+	}
+	var earlier []string
+	for range 2 {
+		earlier = append(earlier, open(t, path).PasswordKey())
+		if err := errors.Join(clusterkey.RotateWithPasswordKey(path), clusterkey.DropOld(path)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := open(t, path)
+	if f.PasswordKey() == "" || slices.Contains(earlier, f.PasswordKey()) {
+		t.Error("the file has no new password key")
+	}
+	if got := f.RetiredPasswordKeys(); !slices.Equal(got, earlier) {
+		t.Errorf("the file has %d retired keys; want both earlier ones, oldest first", len(got))
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := strings.Count(string(text), "\nAGE-SECRET-KEY-"); n != 1 {
+		t.Errorf("%d password keys are outside comments, but ram 0.3 accepts only one", n)
 	}
 }

@@ -88,15 +88,23 @@ func Encrypt(public, password string) (string, error) {
 var ErrDecrypt = errors.New("the password cannot be decrypted with this cluster's key: " +
 	"run ramctrl secrets encrypt against this cluster, and replace the value")
 
-// Decrypt reverses Encrypt. The error wraps ErrDecrypt if the value is damaged, or the private key is invalid or does
-// not match.
-func Decrypt(private, value string) (string, error) {
-	key, err := age.ParseX25519Identity(private)
-	if err != nil {
-		return "", ErrDecrypt
+// IsFor reports whether one of the private keys decrypts a value.
+func IsFor(private []string, value string) bool {
+	_, err := Decrypt(private, value)
+	return err == nil
+}
+
+// Decrypt reverses Encrypt. The error wraps ErrDecrypt if the value is damaged, or if none of the private keys is valid
+// and matches.
+func Decrypt(private []string, value string) (string, error) {
+	var keys []age.Identity
+	for _, text := range private {
+		if key, err := age.ParseX25519Identity(text); err == nil {
+			keys = append(keys, key)
+		}
 	}
 	ciphertext := base64.NewDecoder(base64.StdEncoding, strings.NewReader(strings.TrimPrefix(value, spec.EncryptedPrefix)))
-	r, err := age.Decrypt(ciphertext, key)
+	r, err := age.Decrypt(ciphertext, keys...)
 	if err != nil {
 		return "", ErrDecrypt
 	}

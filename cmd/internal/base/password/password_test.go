@@ -22,10 +22,10 @@ func TestOnlyTheClusterKeyDecrypts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if plain, err := Decrypt(key, value); plain != "secret" || err != nil {
+	if plain, err := Decrypt([]string{NewKey(), key}, value); plain != "secret" || err != nil {
 		t.Errorf("Decrypt = %q, %v; want the original password", plain, err)
 	}
-	if _, err := Decrypt(NewKey(), value); !errors.Is(err, ErrDecrypt) {
+	if _, err := Decrypt([]string{NewKey(), ""}, value); !errors.Is(err, ErrDecrypt) {
 		t.Error(err)
 	}
 }

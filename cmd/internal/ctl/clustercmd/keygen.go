@@ -14,7 +14,7 @@ import (
 )
 
 func (a app) keygenCommand() *cobra.Command {
-	var rotate, dropOld bool
+	var rotate, passwordKey, dropOld bool
 	cmd := &cobra.Command{
 		Use:   "keygen FILE",
 		Short: "Generate or rotate the cluster key",
@@ -36,19 +36,28 @@ no longer be used to join, and you can remove it with --drop-old on every host.
 "ramctrl status" lists the hosts that still need updating. Then run
 "ramctrl secrets rotate" to replace the CA.
 
-The file also contains the key that decrypts the passwords in the spec. --rotate
-does not change that key. Its public key is printed for
-"ramctrl secrets encrypt --key".`,
+The file also contains the key that decrypts the passwords in the spec. Its
+public key is printed for "ramctrl secrets encrypt --key". --rotate replaces
+that key only with --password-key, and the cluster begins to use the new one
+with "ramctrl secrets rotate". The roles keep their passwords until you apply
+new ones, and "ramctrl status" lists the roles that still need one.`,
 		Example: `  ramctrl secrets keygen /etc/ram/orders.key
   ramctrl secrets keygen --rotate /etc/ram/orders.key
+  ramctrl secrets keygen --rotate --password-key /etc/ram/orders.key
   ramctrl secrets keygen --drop-old /etc/ram/orders.key`,
 		Args: cli.OneArg,
 	}
 	cmd.Flags().BoolVar(&rotate, "rotate", false, "add a new key to an existing file")
+	cmd.Flags().BoolVar(&passwordKey, "password-key", false, "with --rotate, also replace the key for the spec's passwords")
 	cmd.Flags().BoolVar(&dropOld, "drop-old", false, "remove the previous key from the file")
 	cmd.MarkFlagsMutuallyExclusive("rotate", "drop-old")
 	cmd.RunE = a.Do(func(_ context.Context, _ *cobra.Command, args []string) error {
 		switch {
+		case passwordKey && !rotate:
+			return cli.Usagef("--password-key needs --rotate")
+		case passwordKey:
+			return a.keygen(args[0], clusterkey.RotateWithPasswordKey, "%s now contains a new key, a new key for passwords, "+
+				"and the previous ones. Copy it to every other host, and then run ramctrl secrets rotate.")
 		case rotate:
 			return a.keygen(args[0], clusterkey.Rotate, "%s now contains a new key and the previous one. "+
 				"Copy it to every other host; ramctrl status lists the remaining hosts.")

@@ -37,6 +37,9 @@ A removed host also has the cluster key, from which the CA in ca.crt is derived.
 Replace the key first with "ramctrl secrets keygen --rotate"; otherwise the CA
 stays the same. A cluster without a key always gets a new CA.
 
+If the key file has a new key for the passwords in the spec, the cluster retires
+the present one; see "ramctrl secrets keygen --help".
+
 Each ramd writes the new admin.token and ca.crt to its --data-dir. PostgreSQL
 clients can use the old ca.crt for a limited time; clients of the HTTP API need
 the new one immediately. A password that you set for the postgres role is kept.

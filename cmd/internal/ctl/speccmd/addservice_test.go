@@ -101,7 +101,7 @@ func TestAddServiceOnlyAddsText(t *testing.T) {
 			if diff := cmp.Diff(specWith(c.want, addedBlocks), encryptedPassword.ReplaceAllString(edited, "ENCRYPTED")); diff != "" {
 				t.Fatalf("%+v\nspec (-want +got):\n%s", got, diff)
 			}
-			plain, err := password.Decrypt(key, encryptedPassword.FindString(edited))
+			plain, err := password.Decrypt([]string{key}, encryptedPassword.FindString(edited))
 			if want := "postgresql://billing:" + plain + "@10.0.0.1:5432/billing?"; err != nil || !strings.HasPrefix(got.Stdout, want) {
 				t.Errorf("got %q and %v, want a string that begins with %q", got.Stdout, err, want)
 			}

@@ -401,7 +401,7 @@ func (o *Objects) decrypt(ciphertext string) (string, error) {
 	if known, ok := o.decrypted.Load(ciphertext); ok {
 		return known.(string), nil
 	}
-	plain, err := password.Decrypt(o.env.Record().Secrets.PasswordKey, ciphertext)
+	plain, err := password.Decrypt(o.env.Record().Secrets.PasswordKeys(), ciphertext)
 	if err != nil {
 		return "", err
 	}

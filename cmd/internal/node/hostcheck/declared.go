@@ -2,14 +2,17 @@ package hostcheck
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/pgraft"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -25,10 +28,28 @@ func (h *Result) tryPasswords(ck *Checker, c *spec.Cluster) {
 		if !r.HasPassword() || r.PasswordFile == "" && !decrypts {
 			continue
 		}
-		if _, err := ck.objects.RolePassword(r); err != nil {
+		_, err := ck.objects.RolePassword(r)
+		if err == nil {
+			err = checkNotRetired(rec, r)
+		}
+		if err != nil {
 			h.Add(fmt.Errorf("role %s: %w", r.Name, err), "role "+r.Name, "password", "password_file")
 		}
 	}
+}
+
+// checkNotRetired returns an error if a role would get a password that is encrypted for a retired key. A role that
+// already has that password may keep it, so that a rotation blocks no other change of the spec.
+func checkNotRetired(rec *state.Record, r spec.Role) error {
+	isUnchanged := func(was spec.Role) bool { return was.Name == r.Name && was.HasPassword() && was.Password == r.Password }
+	if rec.Spec != nil && slices.ContainsFunc(rec.Spec.Roles, isUnchanged) {
+		return nil
+	}
+	if password.IsFor(strings.Fields(rec.Secrets.RetiredPasswordKeys), r.Password) {
+		return errors.New("the password is encrypted for a key that this cluster has retired: " +
+			"choose a new password, run ramctrl secrets encrypt against this cluster, and replace the value")
+	}
+	return nil
 }
 
 // checkLocale returns an error if this host lacks a locale. An empty name needs none. The server validates lc_time like

@@ -414,6 +414,7 @@ func (j *joiner) createRecord(ctx context.Context) error {
 		Secrets: state.Secrets{
 			AdminToken: peer.NewSecret(), PeerToken: id.PeerToken, Superuser: peer.NewSecret(), Replication: peer.NewSecret(),
 			PasswordKey: cmp.Or(j.start.key.PasswordKey(), password.NewKey()), CA: deriveCA(j.start.key),
+			RetiredPasswordKeys: strings.Join(j.start.key.RetiredPasswordKeys(), " "),
 		},
 	}
 	for _, m := range j.raft.Members() {

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
+	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/reconcile/state"
@@ -28,6 +30,10 @@ type keyState struct {
 	keys                 []string
 	keyID, previousKeyID string
 	lacksPasswordKey     bool
+	// retiredPasswords was determined for the spec and the password key that follow it.
+	retiredPasswords []string
+	revision         uint64
+	passwordKey      string
 
 	certificates        []state.Certificate
 	certificateProblem  string
@@ -52,8 +58,16 @@ func (f keyFiles) read(_ context.Context, _ struct{}, previous keyState) (keySta
 		s.keyID, s.previousKeyID = keyIDAt(s.keys, 0), keyIDAt(s.keys, 1)
 	}
 	// The file also has the key that decrypts the spec's passwords, which should match the one in the cluster state.
-	if inState := f.record().Secrets.PasswordKey; s.keyID != "" && inState != "" {
-		s.lacksPasswordKey = f.key.PasswordKey() != inState
+	rec := f.record()
+	s.revision = rec.Revision
+	s.passwordKey = rec.Secrets.PasswordKey
+	if s.keyID != "" && s.passwordKey != "" {
+		s.lacksPasswordKey = f.key.PasswordKey() != s.passwordKey
+	}
+	// Decrypting every password is expensive too.
+	s.retiredPasswords = previous.retiredPasswords
+	if s.revision != previous.revision || s.passwordKey != previous.passwordKey {
+		s.retiredPasswords = retiredPasswords(rec)
 	}
 
 	s.certificates = certificatesInUse(f.credentials, time.Now())
@@ -64,6 +78,19 @@ func (f keyFiles) read(_ context.Context, _ struct{}, previous keyState) (keySta
 		}
 	}
 	return s, nil
+}
+
+// retiredPasswords returns state.Report.RetiredPasswords.
+func retiredPasswords(rec *state.Record) (roles []string) {
+	if rec.Spec == nil {
+		return nil
+	}
+	for _, r := range rec.Spec.Roles {
+		if r.HasPassword() && password.IsFor(strings.Fields(rec.Secrets.RetiredPasswordKeys), r.Password) {
+			roles = append(roles, r.Name)
+		}
+	}
+	return roles
 }
 
 // keyIDAt returns the ID of keys[i], or "" if there is no such key.
@@ -79,6 +106,7 @@ func (s keyState) addTo(r *state.Report) {
 	r.KeyID = s.keyID
 	r.PreviousKeyID = s.previousKeyID
 	r.LacksPasswordKey = s.lacksPasswordKey
+	r.RetiredPasswords = s.retiredPasswords
 	r.Certificates = s.certificates
 	r.CertificateProblem = s.certificateProblem
 	r.ExpiringCertificate = s.expiringCertificate

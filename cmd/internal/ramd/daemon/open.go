@@ -425,7 +425,8 @@ func (w *wiring) openOperator(connections *linkChecks) *gitsource.Loop {
 		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Notifier: notifications,
 		Raft: m.voter.raftStatus, LastReport: m.agent.CurrentReport,
 		Push: m.instructor.pusher(w.ctx), PushPause: m.instructor.pushPause,
-		Calls: w.openRequestCalls(connections, git, sender), DeriveCA: func() state.DerivedCA { return deriveCA(d.start.key) },
+		Calls:   w.openRequestCalls(connections, git, sender),
+		KeyFile: func() (state.DerivedCA, string) { return deriveCA(d.start.key), d.start.key.PasswordKey() },
 	})
 	m.leaderLoops.notifying = append(m.leaderLoops.notifying, notifications.Run, source.Run)
 	w.followLeader(notifications)

@@ -20,7 +20,7 @@ import (
 type SecretService struct {
 	store      statestore.Store
 	leader     Observer
-	deriveCA   func() state.DerivedCA
+	keyFile    func() (ca state.DerivedCA, passwordKey string)
 	operations *OperationService
 }
 
@@ -36,12 +36,14 @@ func (s *SecretService) RotateSecrets(ctx context.Context, r api.RotateSecretsRe
 			"receive the new tokens and passwords: retry when ramctrl nodes no longer lists it",
 			strings.Join(leaving, ", "))
 	}
-	next := state.Secrets{
+	derivedCA, passwordKey := s.keyFile()
+	next, err := secrets.WithPasswordKeys(rec, s.leader.Observed(), state.Secrets{
 		AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(),
-		Replication: peer.NewSecret(), CA: s.deriveCA(),
+		Replication: peer.NewSecret(), CA: derivedCA,
+	}, passwordKey)
+	if err != nil {
+		return api.RotationStarted{}, conflict(err)
 	}
-	// This key is not rotated, because the passwords in the spec are encrypted for it.
-	next.PasswordKey = s.store.Record().Secrets.PasswordKey
 	// The admin token includes the ID of the members' CA, which is derived from the peer token.
 	ca, err := transport.CAIDOf(next.PeerToken)
 	if err != nil {

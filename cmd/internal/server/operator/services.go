@@ -33,8 +33,8 @@ type Config struct {
 	Push func(node string, a state.Assignment)
 	// PushPause sends the pause state to all agents and waits for their acknowledgement.
 	PushPause func(ctx context.Context)
-	// DeriveCA returns the CA that belongs to this host's cluster key, or the zero value if it has none.
-	DeriveCA func() state.DerivedCA
+	// KeyFile returns the CA and the password key of this host's cluster key file, or zero values if it has none.
+	KeyFile func() (ca state.DerivedCA, passwordKey string)
 }
 
 // Services handle requests for the duration of one cluster membership. They are safe for concurrent use.
@@ -113,7 +113,7 @@ func New(c Config) Services {
 	}
 
 	s.Operations = &OperationService{store: c.Store, leader: c.Leader, push: c.Push}
-	s.Secrets = &SecretService{store: c.Store, leader: c.Leader, deriveCA: c.DeriveCA, operations: s.Operations}
+	s.Secrets = &SecretService{store: c.Store, leader: c.Leader, keyFile: c.KeyFile, operations: s.Operations}
 	s.Failover = &FailoverService{
 		store: c.Store, leader: c.Leader, hosts: hosts, operations: s.Operations, callCheckLinks: c.Calls.CheckLinks,
 	}
