@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
+	"github.com/zclconf/go-cty/cty/function"
 
 	"github.com/ramhq/ram/spec"
 )
@@ -25,6 +26,8 @@ type localValues struct {
 	unresolved *hcl.Range
 	// stalls counts the consecutive rounds before this one that have finished no value.
 	stalls int
+	// doubtful has the results that were accepted although try or can hid an error, which an unknown value may have caused.
+	doubtful map[*hclsyntax.Attribute]cty.Value
 }
 
 type visit int
@@ -41,14 +44,17 @@ const (
 const (
 	// stallsForWhole applies to an expression that sees itself, or all of local or module.
 	stallsForWhole = 1
+	// stallsForFailing applies to such an expression if a part of it fails, even within try or can.
+	stallsForFailing = 2
 	// stallsForUnfinished applies to one that selects another unfinished value, which only an unused branch may do.
-	stallsForUnfinished = 2
+	stallsForUnfinished = 3
 )
 
 // readLocalsAndModules adds the values of all locals blocks, and the outputs of all module blocks, to the scope.
 func (r *reader) readLocalsAndModules(sources []Source) {
 	l := localValues{
 		r: r, attrs: map[string]*hclsyntax.Attribute{}, calls: map[string]*hclsyntax.Block{}, state: map[string]visit{},
+		doubtful: map[*hclsyntax.Attribute]cty.Value{},
 	}
 	for _, b := range r.blocksOf(sources, "module") {
 		l.declareModule(b)
@@ -79,12 +85,28 @@ func (r *reader) readLocalsAndModules(sources []Source) {
 		}
 	}
 	if l.unresolved == nil {
+		l.checkDoubtful()
 		return
 	}
 	r.incomplete = true
 	if !r.diags.HasErrors() { // a value also stays unknown after an error
 		r.errorAt(*l.unresolved, "refer only to values that do not depend on the result",
 			"this expression needs a value that refers to itself, directly or through others")
+	}
+}
+
+// checkDoubtful reports each doubtful result that differs now that all values are known.
+func (l *localValues) checkDoubtful() {
+	for _, attr := range slices.SortedFunc(maps.Keys(l.doubtful), compareByPosition) {
+		final, diags := attr.Expr.Value(l.r.context(attr.Expr))
+		if diags.HasErrors() || !final.IsWhollyKnown() {
+			continue // only an unused branch can have changed, or another value has an error
+		}
+		final, _ = final.UnmarkDeep()
+		if accepted, _ := l.doubtful[attr].UnmarkDeep(); !accepted.RawEquals(final) {
+			l.r.errorAt(attr.Expr.Range(), "select each value by its name, as in local.NAME",
+				"this expression needs a value that cannot be computed before it")
+		}
 	}
 }
 
@@ -216,12 +238,41 @@ func (l *localValues) mustWait(attr *hclsyntax.Attribute) bool {
 		return false
 	}
 	keys, isUnknown := l.traceKeys(attr.Expr)
-	isDoubtful := func(reference hcl.Range) bool { return l.stalls < l.stallsNeeded(keys[reference]) }
-	if !isUnknown && !slices.ContainsFunc(computed, isDoubtful) {
+	needed := 0
+	for _, reference := range computed {
+		needed = max(needed, l.stallsNeeded(keys[reference]))
+	}
+	fails := needed > 0 && l.hasFailingPart(attr.Expr)
+	if fails {
+		needed = max(needed, stallsForFailing)
+	}
+	if isUnknown || l.stalls < needed {
+		l.unresolved = &computed[0]
+		return true
+	}
+	delete(l.doubtful, attr) // the argument of a module can be accepted in several rounds
+	if !fails {
 		return false
 	}
-	l.unresolved = &computed[0]
-	return true
+	// An error that is not hidden is reported by the caller's evaluation.
+	if v, diags := attr.Expr.Value(l.r.context(attr.Expr)); !diags.HasErrors() {
+		l.doubtful[attr] = v
+	}
+	return false
+}
+
+// hasFailingPart reports whether an expression has an error, including one that try or can would hide.
+func (l *localValues) hasFailingPart(expr hclsyntax.Expression) bool {
+	// HCL evaluates the arguments of an ordinary function, and reports their errors.
+	strict := function.New(&function.Spec{
+		VarParam: &function.Parameter{Type: cty.DynamicPseudoType, AllowNull: true},
+		Type:     function.StaticReturnType(cty.DynamicPseudoType),
+		Impl:     func([]cty.Value, cty.Type) (cty.Value, error) { return cty.DynamicVal, nil },
+	})
+	ctx := l.r.context(expr).NewChild()
+	ctx.Functions = map[string]function.Function{"try": strict, "can": strict}
+	_, diags := expr.Value(ctx)
+	return diags.HasErrors()
 }
 
 // stallsNeeded returns the number of stalls after which a reference to local or module no longer postpones its
@@ -300,8 +351,10 @@ func withoutParentheses(expr hclsyntax.Expression) hclsyntax.Expression {
 }
 
 func inTextOrder(attrs hclsyntax.Attributes) []*hclsyntax.Attribute {
-	return slices.SortedFunc(maps.Values(attrs), func(a, b *hclsyntax.Attribute) int {
-		at, other := a.NameRange, b.NameRange
-		return cmp.Or(cmp.Compare(at.Filename, other.Filename), cmp.Compare(at.Start.Byte, other.Start.Byte))
-	})
+	return slices.SortedFunc(maps.Values(attrs), compareByPosition)
+}
+
+func compareByPosition(a, b *hclsyntax.Attribute) int {
+	at, other := a.NameRange, b.NameRange
+	return cmp.Or(cmp.Compare(at.Filename, other.Filename), cmp.Compare(at.Start.Byte, other.Start.Byte))
 }

@@ -83,6 +83,15 @@ cluster "shop" {
 			`a = try(tolist([for k in ["b", "a"] : k == "a" ? ["x"] : local[k]])[0][0], "wrong")`,
 			`b = [for k in ["c", "b"] : k == "b" ? "x" : local[k]]`, `c = "right"`,
 		}},
+		"a conversion of all values": {declarations: []string{
+			`a = tolist([merge(local).b, ["x"]])[0][0]`, `b = [merge(local).c]`, `c = "right"`,
+		}},
+		"a hidden conversion of all values": {declarations: []string{
+			`a = try(tolist([merge(local).d, ["x"]])[0][0], "wrong")`, `b = try([merge(local).c], [])`, `c = "right"`, `d = local.b`,
+		}},
+		"defaults for all values": {declarations: []string{
+			`a = try(merge(local).none, merge(local).b)`, `b = try(merge(local).none, "right")`,
+		}},
 		"an unused cycle": {declarations: []string{`a = true ? "right" : local[var.name]`, `b = local.a`}},
 		"modules": {declarations: []string{
 			`a = module.m.out`, module("m", `module[var.name].out`), module("b", `lookup(local, "b", "wrong")`), b,
@@ -114,5 +123,22 @@ cluster "shop" {
 				}
 			}
 		})
+	}
+}
+
+// Both values fail at first, so only their order decides which is computed first.
+func TestADefaultThatAnUnknownValueHasCausedIsAnError(t *testing.T) {
+	_, diags := hclspec.Parse([]hclspec.Source{{Name: "x.hcl", Text: []byte(`
+locals {
+  a = try(tolist([merge(local).b, ["x"]])[0][0], "wrong")
+  b = try(merge(local).none, ["right"])
+}
+cluster "shop" {
+  postgres { version = 15 }
+  node "a" { host = local.a }
+}
+`)}}, hclspec.Options{})
+	if diags.Errors() != 1 || !strings.Contains(diags.Error(), "x.hcl:3:") {
+		t.Errorf("got %v, want one error in line 3", diags)
 	}
 }
