@@ -66,7 +66,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	case d.rec.Requests[n.Name].Reload:
 		step.Reason = "an operator requested a reload"
 		step.change = operation.Reissue(current)
-	case report.RejectedReload != nil:
+	case report.RejectedReload != nil && !corrects(target, current, *report.RejectedReload):
 		d.blockRejectedReload(&step, *report.RejectedReload)
 
 	// The rest of the target is withheld.
@@ -105,6 +105,12 @@ func (d *serverPlanner) delayForTarget(n spec.Node, current, target state.Assign
 		return "all logical replication slots to be dropped"
 	}
 	return ""
+}
+
+// corrects reports whether target has another value for a setting of current that a server has rejected. If that setting
+// needs a restart, the correction can be withheld like any other change of it.
+func corrects(target, current state.Assignment, rejected state.RejectedSettings) bool {
+	return slices.ContainsFunc(rejected.Names, func(name string) bool { return target.Settings[name] != current.Settings[name] })
 }
 
 // blockRejectedReload keeps the configure step of a node unfinished while its server rejects a part of its configuration.
