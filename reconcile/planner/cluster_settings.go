@@ -125,10 +125,13 @@ func (d *cluster) onlyLowersMinimums() bool {
 
 // settingsNeedingRestart returns the names of the settings that differ and that take effect
 // only when the server starts, sorted. For HotStandbyMinimums a missing setting equals
-// PostgreSQL's default.
+// PostgreSQL's default. Any other setting may be added with its default, but PostgreSQL requests a restart for its removal.
 func (d *cluster) settingsNeedingRestart(from, to map[string]string) []string {
 	return slices.DeleteFunc(pgconf.ChangedSettings(from, to, d.major()), func(name string) bool {
 		if !pgconf.NeedsRestart(name, d.major()) && !isLibraryStartSetting(d.obs, name) {
+			return true
+		}
+		if _, wasSet := from[name]; !wasSet && pgconf.IsStartDefault(name, to[name], d.major()) {
 			return true
 		}
 		isMinimum := slices.Contains(pgconf.HotStandbyMinimums, name)
