@@ -40,6 +40,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		review.addDeclaredEffects()
 		review.warnOfDestinations()
 		planSteps(c, out)
+		review.checkClients()
 	default:
 		review.addDeclaredEffects()
 		review.warnOfPooler()

@@ -27,7 +27,7 @@ func (d *reviewer) checkClients() {
 	if !isLive || d.rec.Spec == nil || !d.out.isPreview() {
 		return
 	}
-	result := lockout.Check(d.rec, d.written, d.obs)
+	result := lockout.Check(d.rec, asClientsFindIt(d.written), d.obs)
 	// A node's samples begin when its ramd starts. In a new cluster there were no clients before them.
 	isNewCluster := len(d.rec.History) == 0 || d.obs.Now.Sub(d.rec.History[0].At) < minSampledPeriod
 	if result.Period < minSampledPeriod && !isNewCluster {
@@ -50,6 +50,16 @@ func (d *reviewer) checkClients() {
 	for _, f := range result.Admitted {
 		plan.Effects = append(plan.Effects, admissionEffect(f))
 	}
+}
+
+// asClientsFindIt returns c without the poolers that its release stops. The servers keep their addresses and rules.
+func asClientsFindIt(c *spec.Cluster) *spec.Cluster {
+	if c.ReleaseTo == "" || !c.EndpointIsPooled() {
+		return c
+	}
+	released := *c
+	released.Pooler = nil
+	return &released
 }
 
 // warnOfUnadmittedRoles names each login role that hba does not admit, unless that is already so in the current spec.

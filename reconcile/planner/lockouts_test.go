@@ -1,6 +1,7 @@
 package planner_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -102,6 +103,38 @@ func TestLockoutsOfRecentClients(t *testing.T) {
 				t.Errorf("the reviewed plan is current: %t, its approval applies: %t; want %t", isCurrent, isApproved, c.isCovered)
 			}
 		})
+	}
+}
+
+func TestAReleaseLocksOutOnlyPooledClients(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	applied := *w.Record.Spec
+	applied.Pooler = new(spec.NewPooler())
+	applied.Postgres.HBA = []string{"host all all 10.0.0.0/16 scram-sha-256"}
+	if err := errors.Join(w.Accept(&applied), w.Converge(200)); err != nil {
+		t.Fatal(err)
+	}
+	next := applied
+	next.ReleaseTo = spec.ReleaseToService
+	client := func(address string, route state.Route) state.SeenClient {
+		kind := state.ClientKind{Client: hba.Client{Role: "app", Database: "orders", Address: address}, Route: route}
+		return state.SeenClient{Kind: kind, Sessions: 1}
+	}
+	clients := []state.SeenClient{client("10.0.3.7", state.ViaPooler), client("10.0.3.8", "")}
+	obs := w.Observed()
+	obs.HostChecks = map[string]state.HostCheck{
+		"a": {Clients: &state.SeenClients{Clients: clients, Period: time.Hour}},
+		"b": {Clients: &state.SeenClients{Period: time.Hour}},
+	}
+	plan := planner.Diff(&next, w.Record, obs)
+	var got []string
+	for _, e := range plan.Effects {
+		if e.Kind == state.EffectLockout {
+			got = append(got, e.Text)
+		}
+	}
+	if diff := cmp.Diff([]string{"locks out app from 10.0.3.7 on orders through the pooler"}, got); diff != "" {
+		t.Errorf("the plan has the blockers %+v, and the lockouts (-want +got):\n%s", plan.Blocked, diff)
 	}
 }
 
