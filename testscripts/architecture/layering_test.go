@@ -130,7 +130,8 @@ func nodeLevelOf(name string) int {
 // are reconcile/sim and nodetest, which also have levels and may import only lower levels.
 var testOnly = []string{
 	"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts",
-	"cmd/internal/node/nodetest", "reconcile/state/converged",
+	"cmd/internal/node/nodetest", "reconcile/state/converged", "cmd/internal/server/httpapi/backendtest",
+	"cmd/internal/server/httpapi/conformance",
 }
 
 // purity reports whether a package's results must depend only on its arguments, and whether it may use seeded

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi/backendtest"
 	"github.com/ramhq/ram/reconcile/state/access"
 )
 
@@ -24,19 +25,19 @@ func send(t *testing.T, r api.Route, token string) (called []string, audit []api
 // sendTo is like send, with the given URL prefix.
 func sendTo(t *testing.T, server string, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
 	t.Helper()
-	b, rest := &methods{}, &recorder{}
+	b, rest := &backendtest.Methods{}, &recorder{}
 	request := httptest.NewRequest(r.Method, server+api.Prefix+pathExample(r), nil)
 	if token != "" {
 		request.Header.Set("Authorization", "Bearer "+token+".ca")
 	}
 	w := httptest.NewRecorder()
-	s := &Server{Backend: b.backend(), Access: rest, Forward: rest, Audit: rest, InClearText: inClearText}
+	s := &Server{Backend: b.Backend(), Access: rest, Forward: rest, Audit: rest, InClearText: inClearText}
 	s.Handler().ServeHTTP(w, request)
 	var envelope api.Envelope
 	if err := json.Unmarshal(w.Body.Bytes(), &envelope); err != nil {
 		t.Fatalf("%s %s: %v", r.Method, r.Path, err)
 	}
-	return b.called, rest.audit, w.Code, envelope.Message
+	return b.Called, rest.audit, w.Code, envelope.Message
 }
 
 // inClearText selects the requests that may have been intercepted.
@@ -94,7 +95,7 @@ func TestEachRouteRequiresItsRole(t *testing.T) {
 func TestPollsOfTheLogsAreAuditedOncePerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rest := &recorder{}
-		handler := (&Server{Backend: new(methods).backend(), Access: rest, Forward: rest, Audit: rest}).Handler()
+		handler := (&Server{Backend: new(backendtest.Methods).Backend(), Access: rest, Forward: rest, Audit: rest}).Handler()
 		for range 4 {
 			request := httptest.NewRequest(http.MethodGet, api.Prefix+"/logs?cursor=null", nil)
 			request.Header.Set("Authorization", "Bearer "+string(access.Admin))
@@ -109,7 +110,7 @@ func TestPollsOfTheLogsAreAuditedOncePerMinute(t *testing.T) {
 
 // remover is a backend that records the author of a node's removal.
 type remover struct {
-	methods
+	backendtest.Methods
 	by string
 }
 

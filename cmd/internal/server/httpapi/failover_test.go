@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi/backendtest"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/state/access"
@@ -78,7 +79,7 @@ func (r *recorder) Forward(http.ResponseWriter, *http.Request) bool {
 func serve(t *testing.T) (*recorder, *httptest.Server, *api.Client) {
 	t.Helper()
 	r := &recorder{}
-	backend := api.Backend{Failover: r, Spec: &methods{}}
+	backend := api.Backend{Failover: r, Spec: &backendtest.Methods{}}
 	s := httptest.NewServer((&Server{Backend: backend, Access: r, Forward: r, Audit: r}).Handler())
 	t.Cleanup(s.Close)
 	client, err := api.NewClient(api.ClientConfig{Addrs: []string{s.URL}, Token: "t0ken"})

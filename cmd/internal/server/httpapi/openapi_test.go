@@ -17,26 +17,30 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/patroni"
-	"github.com/ramhq/ram/testscripts/openapi"
 )
 
 func TestOpenAPIIsUpToDate(t *testing.T) {
+	const internalPath = "../../../../testscripts/openapi/internal.json"
+	internal, err := os.ReadFile(internalPath)
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, file := range []struct {
 		path     string
-		embedded *[]byte
+		content  *[]byte
 		document object
 	}{
 		{"openapi.json", &openAPI, openAPIDocument(t, false)},
-		{"../../../../testscripts/openapi/internal.json", &openapi.Internal, openAPIDocument(t, true)},
+		{internalPath, &internal, openAPIDocument(t, true)},
 	} {
 		want := layOut(file.document, "") + "\n"
 		if *update {
 			if err := os.WriteFile(file.path, []byte(want), 0o644); err != nil {
 				t.Fatal(err)
 			}
-			*file.embedded = []byte(want)
+			*file.content = []byte(want)
 		}
-		if diff := cmp.Diff(strings.Split(want, "\n"), strings.Split(string(*file.embedded), "\n")); diff != "" {
+		if diff := cmp.Diff(strings.Split(want, "\n"), strings.Split(string(*file.content), "\n")); diff != "" {
 			t.Errorf("%s is out of date; run go test ./cmd/internal/server/httpapi -update (-want +got):\n%s", file.path, diff)
 		}
 	}

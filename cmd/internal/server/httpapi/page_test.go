@@ -11,13 +11,14 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi/backendtest"
 	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
 // requestPage sends a request without a token. If clear is set, it counts as a clear-text request from another host.
 func requestPage(clear bool, method, path string, header http.Header) *httptest.ResponseRecorder {
 	server := &Server{
-		Backend: new(methods).backend(), Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{},
+		Backend: new(backendtest.Methods).Backend(), Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{},
 		Nodes:       func() []string { return []string{"10.0.0.11:8080", "10.0.0.12:8080", "[fd00::3]:8080"} },
 		InClearText: func(*http.Request) bool { return clear },
 		Local:       fixed(LocalState{}),

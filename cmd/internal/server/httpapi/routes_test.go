@@ -13,22 +13,23 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi/backendtest"
 )
 
 func TestEachBackendMethodHasARoute(t *testing.T) {
 	routed := make(map[string]bool)
 	for _, r := range api.Routes {
-		b := &methods{}
-		server := &Server{Backend: b.backend(), Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
+		b := &backendtest.Methods{}
+		server := &Server{Backend: b.Backend(), Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{}}
 		request := httptest.NewRequest(r.Method, api.Prefix+pathExample(r), nil)
 		request.Header.Set("Authorization", "Bearer t0ken")
 		w := httptest.NewRecorder()
 		server.Handler().ServeHTTP(w, request)
-		if w.Code != http.StatusOK || len(b.called) != 1 {
-			t.Errorf("%s %s: HTTP %d, calls %q of the backend", r.Method, r.Path, w.Code, b.called)
+		if w.Code != http.StatusOK || len(b.Called) != 1 {
+			t.Errorf("%s %s: HTTP %d, calls %q of the backend", r.Method, r.Path, w.Code, b.Called)
 			continue
 		}
-		routed[b.called[0]] = true
+		routed[b.Called[0]] = true
 	}
 	for _, service := range reflect.VisibleFields(reflect.TypeFor[api.Backend]()) {
 		for i := range service.Type.NumMethod() {
@@ -81,7 +82,7 @@ func TestAuditRecordsTheAction(t *testing.T) {
 
 func TestAuditNamesTheUserAndTheObject(t *testing.T) {
 	r := &recorder{}
-	backend := api.Backend{Source: &methods{}, Logs: &methods{}}
+	backend := api.Backend{Source: &backendtest.Methods{}, Logs: &backendtest.Methods{}}
 	s := httptest.NewServer((&Server{Backend: backend, Access: r, Forward: r, Audit: r}).Handler())
 	defer s.Close()
 	const user = "åsa as root@db1"

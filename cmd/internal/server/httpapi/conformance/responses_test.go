@@ -1,4 +1,6 @@
-package httpapi
+// Package conformance tests the responses of package httpapi against its OpenAPI document. The validator is a large
+// library, so make test leaves this package to make test-integration.
+package conformance
 
 import (
 	"net/http"
@@ -8,18 +10,37 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi/backendtest"
+	"github.com/ramhq/ram/reconcile/state/access"
 	"github.com/ramhq/ram/testscripts/openapi"
 )
 
+// leader is a Raft leader that accepts one token, and discards its audit log.
+type leader struct{}
+
+func (leader) Leads() bool                                     { return true }
+func (leader) StillLeads() bool                                { return true }
+func (leader) Forward(http.ResponseWriter, *http.Request) bool { return false }
+func (leader) Audit(api.AuditEntry)                            {}
+
+func (leader) HolderOf(secret string) (access.Holder, error) {
+	if secret != "t0ken" {
+		return access.Holder{}, access.ErrUnknown
+	}
+	return access.Holder{Token: "admin.token", Role: api.Admin}, nil
+}
+
 // Every documented request is sent to the server, once valid and in several invalid forms.
 func TestResponsesMatchOpenAPI(t *testing.T) {
-	r := &recorder{}
+	r := leader{}
 	metrics := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Type", "text/plain") }
-	handler := (&Server{
-		Backend: new(methods).backend(), Access: r, Forward: r, Audit: r, Metrics: metrics, Local: fixed(LocalState{}),
+	handler := (&httpapi.Server{
+		Backend: new(backendtest.Methods).Backend(), Access: r, Forward: r, Audit: r, Metrics: metrics,
+		Local: func() httpapi.LocalState { return httpapi.LocalState{} },
 	}).Handler()
 	document := httptest.NewRecorder()
-	handler.ServeHTTP(document, httptest.NewRequest(http.MethodGet, openAPIPath, nil))
+	handler.ServeHTTP(document, httptest.NewRequest(http.MethodGet, api.Prefix+"/openapi.json", nil))
 	requests, err := openapi.Requests(document.Body.Bytes())
 	if err != nil {
 		t.Fatal(err)
