@@ -19,6 +19,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ramhq/ram/pg/backup/objstore"
@@ -357,14 +358,17 @@ func TestErrorsAreClassified(t *testing.T) {
 		{502, "", objstore.ErrTemporary},
 		{200, "InternalError", objstore.ErrTemporary},
 	} {
-		err := openWith(t, "region=eu-north-1", func(w http.ResponseWriter, _ *http.Request) {
-			if w.WriteHeader(test.status); test.code != "" {
-				fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", test.code)
+		// Put retries some of these errors, with delays of seconds.
+		synctest.Test(t, func(t *testing.T) {
+			err := openWith(t, "region=eu-north-1", func(w http.ResponseWriter, _ *http.Request) {
+				if w.WriteHeader(test.status); test.code != "" {
+					fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", test.code)
+				}
+			}).Put(t.Context(), "x", nil, objstore.WriteOptions{IfAbsent: true})
+			if !errors.Is(err, test.want) || errors.Is(err, objstore.ErrTemporary) != (test.want == objstore.ErrTemporary) {
+				t.Errorf("%d %s: %v; want %v", test.status, test.code, err, test.want)
 			}
-		}).Put(t.Context(), "x", nil, objstore.WriteOptions{IfAbsent: true})
-		if !errors.Is(err, test.want) || errors.Is(err, objstore.ErrTemporary) != (test.want == objstore.ErrTemporary) {
-			t.Errorf("%d %s: %v; want %v", test.status, test.code, err, test.want)
-		}
+		})
 	}
 }
 
