@@ -28,7 +28,7 @@ func (r *testRepository) decompressedBlocks(e backup.Entry) (blocks int) {
 // both ends.
 func TestCompactionBoundsBothTheBackupAndTheRestore(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes many backups")
+		t.Skip("integration test") // it takes many backups
 	}
 	const blocks = 3200
 	random := newRandom(1)
@@ -78,7 +78,7 @@ func TestMostlyDeadPackIsReleased(t *testing.T) {
 
 func TestSmallPacksAreMerged(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes many backups")
+		t.Skip("integration test") // it takes many backups
 	}
 	random := newRandom(1)
 	r, files := newRepository(t, "zstd", false), tree{"log": pages(random, 1)}

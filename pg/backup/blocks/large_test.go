@@ -57,7 +57,7 @@ func TestParentLargerThanTheCache(t *testing.T) {
 
 func TestPacksOfTheLargestBackupFitInTheList(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it writes a list of 60 MB")
+		t.Skip("integration test") // it writes a list of 60 MB
 	}
 	r, list := newRepository(t, "zstd", true), backup.PackList{}
 	for blocks := int64(0); blocks < int64(MaxSize/Size)*11/10; {

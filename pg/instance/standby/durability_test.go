@@ -91,7 +91,7 @@ func (d disk) checksums(t *testing.T) map[string]string {
 // The servers run with fsync = off, so only the flushes of Clone and Rewind make the tablespace durable.
 func TestCloneAndRewindSurviveAPowerFailure(t *testing.T) {
 	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("integration test that mounts a file system")
+		t.Skip("integration test") // it mounts a file system
 	}
 	a := pgtest.NewArchivedPrimary(t)
 	location := a.WithTablespace(t, "first")

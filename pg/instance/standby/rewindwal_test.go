@@ -114,7 +114,7 @@ func TestRewoundServerStreamsTheWALWrittenDuringTheRewind(t *testing.T) {
 
 func TestRewindDoesNotBeginWithoutSpaceForThePrimarysWAL(t *testing.T) {
 	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("integration test that mounts a file system")
+		t.Skip("integration test") // it mounts a file system
 	}
 	a, b := pgtest.Pair(t)
 	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); a.MustStop(t) })
@@ -131,7 +131,7 @@ func TestRewindDoesNotBeginWithoutSpaceForThePrimarysWAL(t *testing.T) {
 
 func TestRewindDoesNotCountTheDivergedWALAsFree(t *testing.T) {
 	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("integration test that mounts a file system")
+		t.Skip("integration test") // it mounts a file system
 	}
 	// Each server's WAL fits on the disk, but both together do not.
 	fill := func(n *pgtest.Node) {

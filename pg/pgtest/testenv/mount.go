@@ -13,7 +13,7 @@ import (
 func Mount(t testing.TB, kind, options string) string {
 	t.Helper()
 	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("integration test that mounts a file system")
+		t.Skip("integration test") // it mounts a file system
 	}
 	dir := TempDir(t)
 	if err := syscall.Mount(kind, dir, kind, 0, options); err != nil {

@@ -56,7 +56,7 @@ func TestReport(t *testing.T) {
 	}{
 		{
 			name: "skips are listed with their reasons", args: []string{"-skip=Fails"}, passed: true,
-			contains: []string{"1 skipped: integration test (make", "1 skipped: needs root\n    sample TestNeedsRoot\n"},
+			contains: []string{"1 skipped: " + shortExplanation + "\n", "1 skipped: needs root\n    sample TestNeedsRoot\n"},
 			last:     "1 passed, 0 failed, 4 skipped",
 		},
 		{

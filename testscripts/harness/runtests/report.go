@@ -22,6 +22,9 @@ const missingPrefix = "missing:"
 // shortReason is the skip reason of tests that -short leaves to make test-integration. They are counted, not named.
 const shortReason = "integration test"
 
+// shortExplanation replaces shortReason in the summary.
+const shortExplanation = "they are slow, or need root or further programs; make test-integration runs them"
+
 // nightlyReason is the skip reason of testenv.Nightly. These tests are counted too.
 const nightlyReason = "optional: make release-check"
 
@@ -138,7 +141,7 @@ func (r *report) printSkips() (forbidden int) {
 			forbidden += len(tests)
 			fmt.Fprintf(r.out, "FAIL: %d must run, but skipped: %s\n", len(tests), reason)
 		case reason == shortReason:
-			fmt.Fprintf(r.out, "%d skipped: %s (make test-integration runs them)\n", len(tests), reason)
+			fmt.Fprintf(r.out, "%d skipped: %s\n", len(tests), shortExplanation)
 			continue
 		case reason == nightlyReason:
 			fmt.Fprintf(r.out, "%d skipped: %s\n", len(tests), reason)
