@@ -8,6 +8,8 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
+func TestMain(m *testing.M) { pgtest.Main(m) }
+
 func TestStartDefaultsAreThoseOfPostgreSQL(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
