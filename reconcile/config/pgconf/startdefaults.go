@@ -1,8 +1,9 @@
 package pgconf
 
-// startDefaults has the built-in defaults of the settings that need a restart, if they are the same in every supported
+// StartDefaults has the built-in defaults of the settings that need a restart, if they are the same in every supported
 // version and build. It omits HotStandbyMinimums, the settings that ramd always sets, and those that the server tunes.
-var startDefaults = map[string]string{
+// It must not be modified.
+var StartDefaults = map[string]string{
 	"archive_mode":                        "off",
 	"autovacuum_freeze_max_age":           "200000000",
 	"autovacuum_max_workers":              "3",
@@ -35,6 +36,6 @@ func IsStartDefault(name, value string, major int) bool {
 	if name == "shared_buffers" {
 		return major >= 15 && sameValue(name, value, "128MB", major) // it was 8 MB before
 	}
-	byDefault, isKnown := startDefaults[name]
+	byDefault, isKnown := StartDefaults[name]
 	return isKnown && sameValue(name, value, byDefault, major)
 }

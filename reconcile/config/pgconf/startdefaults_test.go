@@ -1,4 +1,4 @@
-package pgconf
+package pgconf_test
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
@@ -19,12 +20,13 @@ func TestStartDefaultsAreThoseOfPostgreSQL(t *testing.T) {
 	bootValue := func(name string) string {
 		return server.SQL(t, fmt.Sprintf("SELECT boot_val FROM pg_settings WHERE name = '%s'", name))
 	}
-	for name, value := range startDefaults {
-		if NeedsRestart(name, major) && !IsStartDefault(name, bootValue(name), major) {
+	for name, value := range pgconf.StartDefaults {
+		if pgconf.NeedsRestart(name, major) && !pgconf.IsStartDefault(name, bootValue(name), major) {
 			t.Errorf("%s: got the default %q, but PostgreSQL %d has %q", name, value, major, bootValue(name))
 		}
 	}
-	if got, want := IsStartDefault("shared_buffers", "128MB", major), bootValue("shared_buffers") == "16384"; got != want {
+	want := bootValue("shared_buffers") == "16384"
+	if got := pgconf.IsStartDefault("shared_buffers", "128MB", major); got != want {
 		t.Errorf("128MB counts as the default of shared_buffers in PostgreSQL %d: %t, want %t", major, got, want)
 	}
 }
