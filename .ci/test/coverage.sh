@@ -38,7 +38,7 @@ in_programs() {
 
 # in_tests AREA: measures the code that the tests call.
 in_tests() {
-  make test-integration AREA="$1" RACE= FLAGS="$instrument -coverprofile=$(mktemp "$dir/XXXXXX.tests")"
+  RAM_TEST_WITHOUT_RACE=1 make test-integration AREA="$1" FLAGS="$instrument -coverprofile=$(mktemp "$dir/XXXXXX.tests")"
 }
 
 count() {

@@ -12,15 +12,18 @@ import (
 	"testing"
 )
 
-// make ignores the errors of go list, so an area would silently lose a package that has moved.
-func TestThePackagesInTheMakefileExist(t *testing.T) {
-	text, err := os.ReadFile("../../Makefile")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, match := range regexp.MustCompile(`[ '=]\./([a-z0-9/]+)`).FindAllStringSubmatch(string(text), -1) {
-		if _, err := os.Stat(filepath.Join("../..", match[1])); err != nil {
-			t.Errorf("the Makefile names ./%s, which does not exist", match[1])
+// go list only warns if a pattern matches nothing, so an area could silently lose packages that have moved.
+func TestThePackagesOfTheTargetsExist(t *testing.T) {
+	pattern := regexp.MustCompile(`[ '=(]\./([a-z0-9/]+)`)
+	for _, name := range []string{"Makefile", ".ci/release/parts", ".ci/test/area.sh", ".ci/test/packages.sh"} {
+		text, err := os.ReadFile(filepath.Join("../..", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range pattern.FindAllStringSubmatch(string(text), -1) {
+			if _, err := os.Stat(filepath.Join("../..", match[1])); err != nil {
+				t.Errorf("%s names ./%s, which does not exist", name, match[1])
+			}
 		}
 	}
 }
