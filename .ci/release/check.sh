@@ -223,6 +223,7 @@ run() {
   for part in $selected; do flock "$logs/part-$part.lock" true; done # another invocation may be running it
   # shellcheck disable=SC2086 # word splitting is intended
   judge $selected || fail 'not all parts have passed; a failed part runs again only with REPEAT'
+  if judge "${parts[@]}" >/dev/null; then say "the record is complete; commit it with: git add --force $record"; fi
 }
 
 repeat() {

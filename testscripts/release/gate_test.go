@@ -29,7 +29,7 @@ PATH=~/bin:$PATH
 git init -q -b main repository
 cd repository
 mkdir -p .ci/release .ci/released cmd/internal/base/buildinfo
-echo /bin/ >.gitignore
+cp "${0%/.ci/*}/.gitignore" .
 echo 'Version = "v0.3.0"' >cmd/internal/base/buildinfo/buildinfo.go
 printf '# releases\n78efa3731139a6d589ea7c0ec6811fe7d1a39dd6\n' >.ci/released/tag
 add_part 'a always echo a >>~/ran
@@ -39,6 +39,11 @@ c - echo c >>~/ran'
 
 var gateCases = []struct{ name, commands, want string }{
 	{"a run resumes", "gate run b; gate run; gate run; ran; pin; gate verify; git worktree list | wc -l", "b a c 1"},
+	{
+		"Git ignores the record, and only a complete one is to be committed",
+		`"$0" run a | grep -c 'git add' || true; git status --short; $("$0" run | grep -o 'git add .*'); git status --short`,
+		"0 A .ci/released/checks/v0.3.0.txt",
+	},
 	{"parts are selected by patterns", "rejects 'no part d' run a d; gate run '[ac]'; ran", "a c"},
 	{"uncommitted changes are not tested", "touch bug; gate run b; ran", "b"},
 	{
