@@ -294,10 +294,7 @@ func testBinary(t testing.TB) string {
 	}
 	shared.dirs = append(shared.dirs, dir)
 	path := filepath.Join(dir, "ramd's 100% client")
-	own, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	own := os.Args[0] // under emulation, this is a script; see .ci/test/emulate.sh
 	if out, err := exec.Command("sh", "-c", fmt.Sprintf("chmod 755 %s && cp '%s' \"%s\" && chmod 755 \"%s\"", dir, own, path, path)).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
