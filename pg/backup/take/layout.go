@@ -67,13 +67,22 @@ func (l layout) doubtSince(earlier layout) string {
 // databasesNotIn returns the sorted directories of databases that other lacks or has replaced.
 func (l layout) databasesNotIn(other layout) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(l.databases)) {
-		mine := l.databases[name]
 		theirs, exists := other.databases[name]
-		// A file system can reuse the number of an inode at once.
-		isReplaced := mine != nil && theirs != nil && (!os.SameFile(mine, theirs) || !mine.ModTime().Equal(theirs.ModTime()))
-		if !exists || isReplaced {
+		if !exists || isReplaced(l.databases[name], theirs) {
 			names = append(names, name)
 		}
 	}
 	return names
+}
+
+// isReplaced reports whether two elements of layout.databases with the same path belong to different directories.
+func isReplaced(a, b fs.FileInfo) bool {
+	if a == nil || b == nil {
+		return false // without PG_VERSION, nothing identifies the directory
+	}
+	if !os.SameFile(a, b) {
+		return true
+	}
+	// A file system can reuse the number of an inode at once.
+	return !a.ModTime().Equal(b.ModTime())
 }
