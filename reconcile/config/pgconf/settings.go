@@ -185,7 +185,8 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, poolers state.PoolerAdmission) 
 	host := "host"
 	if tls >= state.TLSRequired {
 		host = "hostssl"
-		// The backups of 0.3.0 and earlier use this line, and a node may return to such a version.
+		// Only the backups of 0.3.0 and earlier use this line. A node can have such a version, or return to it, as long
+		// as state.OldestFormat is below 9.
 		lines = append(lines, "local replication "+state.ReplicationRole+" scram-sha-256")
 	}
 	var addresses, witnesses []string
