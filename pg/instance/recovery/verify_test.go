@@ -194,6 +194,25 @@ func TestVerifyNamesDamagedPages(t *testing.T) {
 	noScratch(t, b)
 }
 
+func TestVerifyFindsADatabaseWithoutFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	w := pgtest.NewArchivedPrimary(t)
+	w.SQL(t, "CREATE DATABASE lost")
+	dir := filepath.Join("base", w.SQL(t, "SELECT oid::text FROM pg_database WHERE datname = 'lost'"))
+	w.BackUp(t)
+	b := pgtest.New(t, "b")
+	// This is the result of replay if the source of a copied database is missing.
+	fetch := func(ctx context.Context, data string) error {
+		path := filepath.Join(data, dir)
+		return errors.Join(w.Fetch(ctx, data), os.RemoveAll(path), b.SystemUser().MakeDir(path))
+	}
+	_, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: fetch})
+	pgtest.WantError(t, err, recovery.ErrMissingFiles, dir, "SQLSTATE 22023")
+	noScratch(t, b)
+}
+
 // flip changes one byte of a file.
 func flip(t *testing.T, path string, offset int64) {
 	t.Helper()
