@@ -2,6 +2,7 @@ package take
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,13 +78,14 @@ func (c *copier) run(ctx context.Context) (err error) {
 	if err := c.checkPages(); err != nil {
 		return err
 	}
-	if doubt := c.readLayout().doubtSince(before); doubt != "" && c.Doubt != nil {
+	after := c.readLayout()
+	if err := wal.finish(ctx); err != nil {
+		return err
+	}
+	if doubt := cmp.Or(after.doubtSince(before), wal.doubt()); doubt != "" && c.Doubt != nil {
 		if err := c.Doubt(doubt); err != nil {
 			return err
 		}
-	}
-	if err := wal.finish(ctx); err != nil {
-		return err
 	}
 	if err := c.addContent("backup_label", end.label); err != nil {
 		return err

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup/blocks"
+	"github.com/ramhq/ram/pg/backup/wal"
 )
 
 // pollInterval is the interval at which a backup checks its session, and stores the WAL segments that are complete.
@@ -29,6 +30,7 @@ type walCopier struct {
 	stored []*storedSegment
 	// helpers offers the storing of a segment to the workers that copy the other files.
 	helpers chan func()
+	copies  *wal.CopyFinder // has read the stored segments
 }
 
 // storedSegment is a segment that is not in the map yet.
@@ -40,11 +42,14 @@ type storedSegment struct {
 }
 
 func newWALCopier(c *copier) *walCopier {
-	return &walCopier{copier: c, next: uint64(c.start.lsn) / uint64(c.source.segmentSize), helpers: make(chan func())}
+	return &walCopier{
+		copier: c, next: uint64(c.start.lsn) / uint64(c.source.segmentSize), helpers: make(chan func()),
+		copies: wal.NewCopyFinder(c.start.lsn),
+	}
 }
 
 // followDuring runs copyFiles, and stores WAL meanwhile. It cancels copyFiles as soon as the backup cannot succeed.
-func (w *walCopier) followDuring(ctx context.Context, copyFiles func(ctx context.Context, wal <-chan func()) error) error {
+func (w *walCopier) followDuring(ctx context.Context, copyFiles func(context.Context, <-chan func()) error) error {
 	copied := make(chan struct{})
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
@@ -175,6 +180,12 @@ func (w *walCopier) storeUpTo(ctx context.Context, end pg.LSN, goroutines int) e
 			}
 		}
 		all.Wait()
+		// A record can span segments, so they are scanned in order.
+		for _, segment := range w.stored[first:] {
+			if segment.err == nil && segment.content.isCurrent {
+				segment.err = w.findCopies(segment.name)
+			}
+		}
 		// If the server has invalidated the slot, this error explains why a segment could not be read.
 		if err := w.source.releaseWAL(ctx, min(pg.LSN(w.next*size), end)); err != nil {
 			return err
@@ -184,6 +195,30 @@ func (w *walCopier) storeUpTo(ctx context.Context, end pg.LSN, goroutines int) e
 		}
 	}
 	return nil
+}
+
+// findCopies passes a segment to w.copies.
+func (w *walCopier) findCopies(name string) error {
+	f, err := w.open(path.Join(walDir, name))
+	if err != nil {
+		return fmt.Errorf("read the backup's WAL: %w", err)
+	}
+	defer f.Close()
+	return w.copies.Scan(f, name, w.source.systemID)
+}
+
+// doubt describes a record in the stored WAL that recovery may repeat with another result. It returns "" if there is none.
+func (w *walCopier) doubt() string {
+	copied, found := w.copies.Outdated()
+	if !found {
+		return ""
+	}
+	if copied.Database == copied.Source {
+		return fmt.Sprintf("the database with OID %d was moved to another tablespace during the backup, which may lack its "+
+			"files", copied.Database)
+	}
+	return fmt.Sprintf("the database with OID %d was copied as files during the backup, and its template with OID %d was then "+
+		"changed; the restored copy may have those changes", copied.Database, copied.Source)
 }
 
 // storeSegment stores a segment, which it reads through content.

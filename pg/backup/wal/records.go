@@ -23,6 +23,7 @@ const (
 	recordPrefixSize = 64
 
 	// See rmgrlist.h.
+	resourceManagerXLOG       = 0
 	resourceManagerXact       = 1
 	resourceManagerDatabase   = 4
 	resourceManagerTablespace = 5

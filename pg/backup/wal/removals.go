@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -159,14 +160,22 @@ func removedFiles(content []byte) (database uint32, files map[uint32]bool) {
 
 // isOfSharedCatalog reports whether the first block of a record is in the tablespace pg_global.
 func isOfSharedCatalog(content []byte) bool {
+	dirs := possibleDirs(content)
+	return slices.Contains(dirs[:], databaseDir{tablespace: globalTablespace})
+}
+
+// databaseDir identifies the directory of a database in a tablespace, by their OIDs.
+type databaseDir struct{ tablespace, database uint32 }
+
+// possibleDirs returns the directory of a record's first block for each length that the block's header can have. The flags
+// that determine the length differ between versions, and the other results are arbitrary numbers.
+func possibleDirs(content []byte) (dirs [3]databaseDir) {
 	// The tablespace and the database follow a header of 4 bytes. A page image adds 5 bytes to it, or 7 if compressed.
-	for _, header := range []int{4, 9, 11} {
+	for i, header := range []int{4, 9, 11} {
 		file := words(content[min(recordHeaderSize+header, len(content)):])
-		if file.next() == globalTablespace && file.next() == 0 {
-			return true
-		}
+		dirs[i] = databaseDir{tablespace: file.next(), database: file.next()}
 	}
-	return false
+	return dirs
 }
 
 // words is the unread part of a sequence of 32-bit numbers. Beyond its end, all numbers are zero.

@@ -3,11 +3,14 @@ package basebackup_test
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/pg/pgtest"
 )
 
 func TestABackupIsRepeatedIfACopiedDatabaseLosesItsSource(t *testing.T) {
@@ -37,6 +40,64 @@ func TestABackupIsRepeatedIfACopiedDatabaseLosesItsSource(t *testing.T) {
 		repeats := strings.Count(log.String(), "repeating")
 		if repeats != c.wantRepeats || (got.Warning != "") != (c.disturbed > repeats) {
 			t.Errorf("%d disturbed attempts: %d were repeated, and the warning is %q", c.disturbed, repeats, got.Warning)
+		}
+	}
+}
+
+func TestABackupIsRepeatedIfTheTemplateOfACopiedDatabaseChanges(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	f := newFixtureWith(t, pgtest.Major(t), "autovacuum = off", "wal_compression = on")
+	f.exec(t, "CREATE DATABASE source")
+	inSource := func(statement string) {
+		conn, err := f.primary.Sessions.ConnectTo(t.Context(), "source")
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer session.Close(conn)
+		if _, err := conn.Exec(t.Context(), statement); err != nil {
+			t.Error(err)
+		}
+	}
+	inSource("CREATE TABLE public.rows (n int)")
+	const insert = "INSERT INTO public.rows VALUES (1)"
+	read := "SELECT count(*) FROM public.rows"
+	if f.primary.Config.Major >= 19 {
+		read = "SELECT 1" // a scan also changes the visibility map
+	}
+	for i, c := range []struct {
+		rule, strategy, before, after string
+		wantRepeats                   int
+	}{
+		{"a change after the copy", "file_copy", read, insert, 1},
+		{"a change before the copy, and hint bits after it", "file_copy", insert, read, 0},
+		{"a copy whose content is in the WAL", "wal_log", read, insert, 0},
+	} {
+		create := fmt.Sprintf("CREATE DATABASE copy%d TEMPLATE source", i)
+		if f.primary.Config.Major >= 15 {
+			create += " STRATEGY " + c.strategy
+		} else if c.strategy != "file_copy" {
+			continue
+		}
+		var log strings.Builder
+		var once sync.Once
+		r := f.request(t, f.primary)
+		r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
+		r.Options.Progress = func(pg.Bytes, pg.Bytes) {
+			once.Do(func() {
+				inSource(c.before)
+				f.exec(t, create, "SELECT pg_switch_wal()::text")
+				inSource(c.after)
+			})
+		}
+		got, err := r.Take(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if repeats := strings.Count(log.String(), "repeating"); repeats != c.wantRepeats || got.Warning != "" {
+			t.Errorf("%s: %d attempts were repeated, want %d; the warning is %q", c.rule, repeats, c.wantRepeats, got.Warning)
 		}
 	}
 }
