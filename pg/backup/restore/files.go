@@ -25,12 +25,16 @@ const (
 	Omit                // do not create the file
 )
 
-// choose applies Options.Select. The files that are written last are always restored.
-func (o Options) choose(path string, size int64) Choice {
-	if o.Select == nil || slices.Contains(writtenLast, path) {
+// choose applies Options.Select to a regular file. The files that are written last are always restored.
+func (o Options) choose(file string, size int64) Choice {
+	// Backups of 0.3.0 and earlier include such a file, with which PostgreSQL cannot recover.
+	if path.Dir(file) == "pg_tblspc" {
+		return Omit
+	}
+	if o.Select == nil || slices.Contains(writtenLast, file) {
 		return Whole
 	}
-	return o.Select(path, size)
+	return o.Select(file, size)
 }
 
 // The limits of a batch. Each batch reads every pack at most once, and its files are open at the same time.

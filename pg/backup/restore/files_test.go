@@ -41,6 +41,13 @@ func TestSelectLeavesFilesOut(t *testing.T) {
 	}
 }
 
+func TestAFileAmongTheTablespacesIsNotRestored(t *testing.T) {
+	r, e, _ := store(t, backup.Config{Compression: "none"}, append(sample(), item{"pg_tblspc/README", "x"}))
+	if got, found := fetched(t, options(t, r, e))["pg_tblspc/README"]; found {
+		t.Errorf("it was restored with the content %q", got)
+	}
+}
+
 func TestInvalidMapIsRejectedBeforeAnythingIsCreated(t *testing.T) {
 	for wantErr, items := range map[string][]item{
 		"is in a tablespace":                   append(sample(), item{"pg_tblspc/16400/10-own.conf", "x"}),

@@ -160,7 +160,13 @@ func isExcluded(name string, unlogged map[pg.Relation]bool) bool {
 
 // add adds a file, or a directory with its content.
 func (l *lister) add(name string, child fs.DirEntry) error {
-	if oid, ok := tablespaceOID(name); ok && !child.Type().IsRegular() {
+	// Recovery opens every entry of pg_tblspc as a directory, and fails on a file. A running server ignores it.
+	if path.Dir(name) == tablespacesDir && child.Type().IsRegular() {
+		l.logger.Warn().Str("file", name).Msg("the base backup skips a file with which PostgreSQL could not recover; remove it " +
+			"from this server too, before that has to recover from a crash")
+		return nil
+	}
+	if oid, ok := tablespaceOID(name); ok {
 		return l.addTablespace(name, oid, child)
 	}
 	switch {

@@ -2,9 +2,16 @@ package basebackup_test
 
 import (
 	"bytes"
+	"context"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -25,5 +32,28 @@ func TestBackupWithFilesThatAreNoRelations(t *testing.T) {
 		if _, err := f.request(t, f.primary).Take(t.Context()); err != nil {
 			t.Errorf("with the file %s on version %d: %v", name, major, err)
 		}
+	}
+}
+
+func TestAStrayFileAmongTheTablespacesIsOmitted(t *testing.T) {
+	f := newFixtureWith(t, pgtest.Major(t))
+	for _, name := range []string{"README", "16500"} {
+		if err := f.primary.SystemUser().WriteFile(filepath.Join(f.primary.DataDir(), "pg_tblspc", name), nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var log strings.Builder
+	r := f.request(t, f.primary)
+	r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
+	entry := backUp(t, r, backup.MethodFull, "")
+	if !strings.Contains(log.String(), "pg_tblspc/README") {
+		t.Errorf("the log does not name the file: %s", &log)
+	}
+	n := pgtest.New(t, "restored")
+	fetch := func(ctx context.Context, dir string) error {
+		return restore.Fetch(ctx, restore.Options{Repository: f.repository, Entry: entry, Dir: dir, User: n.SystemUser()})
+	}
+	if _, err := n.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: fetch}); err != nil {
+		t.Error(err)
 	}
 }
