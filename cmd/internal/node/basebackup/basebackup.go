@@ -11,6 +11,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -19,6 +21,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/backups"
 )
 
@@ -57,7 +60,7 @@ type Result struct {
 // summaries are unusable, it retries once without them.
 func (r Request) Take(ctx context.Context) (Result, error) {
 	r.Options.ScratchDir = filepath.Dir(r.Server.DataDir())
-	r.Options.Connect, r.Options.User = r.Server.Sessions.Connect, r.Server.SystemUser()
+	r.Options.Connect, r.Options.User = r.connect, r.Server.SystemUser()
 	fallback, err := r.prepare(ctx)
 	if err != nil {
 		return Result{}, fmt.Errorf("prepare the server for a backup: %w", err)
@@ -70,6 +73,35 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 	}
 	return Result{Entry: entry, Fallback: fallback, Warning: r.warning}, err
 }
+
+// connect opens the backup's session. On a primary, it avoids template1, in which a session blocks CREATE DATABASE. ramd
+// uses that database while pg.Database is missing, and for a minute afterwards.
+func (r *Request) connect(ctx context.Context) (*pgx.Conn, error) {
+	conn, err := r.Server.Sessions.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// On a standby, another database would be worse, because replay ends the sessions in one that is dropped.
+	if r.Primary != nil || conn.Config().Database == pg.Database {
+		return conn, nil
+	}
+	var other string
+	err = conn.QueryRow(ctx, otherDatabaseQuery, pg.Database).Scan(&other)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return conn, nil // the server has only its templates, so the backup is short
+	}
+	session.Close(conn)
+	if err != nil {
+		return nil, err
+	}
+	return r.Server.Sessions.ConnectTo(ctx, other)
+}
+
+// otherDatabaseQuery selects a database that accepts connections and is no template. It prefers the one that $1 names, and
+// then the oldest, which is least likely to be dropped.
+const otherDatabaseQuery = `
+SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate
+ORDER BY datname <> $1, oid LIMIT 1`
 
 // checkpointTimeout is how long a standby waits for a checkpoint that would only make the backup cheaper.
 const checkpointTimeout = time.Minute
