@@ -34,6 +34,8 @@ type Config struct {
 	// AsOf, if not zero, makes the repository read-only and shows it as it was at that time, which must be in the past. It
 	// requires a versioned S3 bucket.
 	AsOf time.Time
+	// Workers determines Repository.SmallReads. Zero means DefaultWorkers.
+	Workers int
 	// Segments, if not nil, keeps the listings of Repository.Segments beyond Close.
 	Segments *SegmentCache
 	// Headers, if not nil, speeds up many small reads from encrypted packs. Later damage to the cached parts goes

@@ -40,6 +40,7 @@ type Repository struct {
 	// large is held while a large record is in memory.
 	large sync.Mutex
 
+	workers  int // as in Config
 	segments *SegmentCache
 	headers  *HeaderCache
 	decoders decoders
@@ -76,6 +77,7 @@ func Open(_ context.Context, c Config) (*Repository, error) {
 	r := &Repository{location: l.String(), store: s, codec: codec, ext: codec.ext, key: key, allowUnauthenticated: c.AllowUnauthenticated}
 	r.segments = cmp.Or(c.Segments, new(SegmentCache))
 	r.headers = c.Headers
+	r.workers = c.Workers
 	if key.recipient != nil {
 		r.ext += ageExt
 	}

@@ -105,9 +105,6 @@ type directoryVersion struct {
 	changed time.Time
 }
 
-// concurrentListings is the number of prefixes that are listed concurrently.
-const concurrentListings = 16
-
 // Segments returns the complete segments in the archive, in the order of their names. If from is not empty, it is the
 // name of a segment, and directories that sort before that segment's may be omitted.
 func (r *Repository) Segments(ctx context.Context, from string) ([]SegmentDirectory, error) {
@@ -125,7 +122,7 @@ func (r *Repository) Segments(ctx context.Context, from string) ([]SegmentDirect
 	}
 	var list SegmentList
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentListings)
+	group.SetLimit(r.SmallReads())
 	for _, prefix := range prefixes {
 		group.Go(func() error { return r.store.walk(ctx, prefix, list.Add) })
 	}
@@ -149,7 +146,7 @@ func (r *Repository) changedSegments(
 	names := slices.Sorted(maps.Keys(versions))
 	listed := make([]listedDirectory, len(names))
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentListings)
+	group.SetLimit(r.SmallReads())
 	for i, name := range names {
 		if version := versions[name]; version != (directoryVersion{}) && earlier[name].version == version {
 			listed[i] = earlier[name]

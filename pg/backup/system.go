@@ -113,7 +113,7 @@ func (r *Repository) view(id, first pg.SystemID) *Repository {
 	v := &Repository{
 		location: strings.TrimSuffix(r.location, "/"+strings.TrimSuffix(r.prefix, "/")), store: r.store,
 		codec: r.codec, ext: r.ext, key: r.key, allowUnauthenticated: r.allowUnauthenticated, systemID: id,
-		segments: r.segments, headers: r.headers,
+		workers: r.workers, segments: r.segments, headers: r.headers,
 	}
 	if p, later := r.store.(prefixedStore); later {
 		v.store = p.whole

@@ -44,6 +44,8 @@ type Backup struct {
 	scratch scratchFile
 	loaded  atomic.Int64 // the blocks that indexes describe
 	limit   int64        // for loaded
+	// loading has an element for each index that is being downloaded. It limits the memory of all concurrent calls together.
+	loading chan struct{}
 }
 
 // maxLoadedBlocks limits the blocks whose index entries are cached, to those of about 330 GB.
@@ -88,7 +90,7 @@ func Open(ctx context.Context, r *backup.Repository, e backup.Entry) (*Backup, e
 func newBackup(r *backup.Repository, id string, list backup.PackList) *Backup {
 	return &Backup{
 		repository: r, id: id, list: list, packs: list.Packs, indexes: make([]loadedIndex, len(list.Packs)),
-		limit: maxLoadedBlocks,
+		limit: maxLoadedBlocks, loading: make(chan struct{}, r.SmallReads()),
 	}
 }
 
@@ -154,6 +156,12 @@ func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loade
 	if loaded.hasSlots || framesSuffice {
 		return loaded, nil
 	}
+	select {
+	case b.loading <- struct{}{}:
+		defer func() { <-b.loading }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
 	x, _, err := readIndex(ctx, b.repository, p.Name())
 	if err != nil {
 		return nil, &PackError{Pack: p, Err: err}
@@ -192,7 +200,7 @@ func (b *Backup) eachDigest(ctx context.Context, extents []Extent, each func(e E
 	}
 	defer b.useIndexes()()
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentIndexes)
+	group.SetLimit(b.repository.SmallReads())
 	for pack := range byPack {
 		group.Go(func() error {
 			// Load the slots of all packs into the scratch file first.

@@ -80,7 +80,7 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 	}
 	p.preloaded = blocks <= p.limit // then useIndexes never discards anything
 	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentIndexes)
+	group.SetLimit(p.repository.SmallReads())
 	for i, pack := range p.packs {
 		// The inventory is a listing of the repository. A pack that is missing, has another size or is marked as
 		// damaged keeps a nil ref.

@@ -57,7 +57,7 @@ func (j job) checkFrame(pack backup.Pack, i int, content []byte) error {
 // or the last frame is too long.
 func (b *Backup) CheckPacks(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentIndexes)
+	group.SetLimit(b.repository.SmallReads())
 	for n, pack := range b.packs {
 		group.Go(func() error {
 			defer b.useIndexes()()
@@ -103,9 +103,6 @@ func (b *Backup) Read(ctx context.Context, requests []Request, workers int) erro
 	return nil
 }
 
-// concurrentIndexes is the number of indexes that are downloaded concurrently.
-const concurrentIndexes = 8
-
 // plan groups the requested blocks by pack and frame.
 func (b *Backup) plan(ctx context.Context, requests []Request) ([]job, error) {
 	byPack, withSlots := map[uint32][]piece{}, false
@@ -128,7 +125,7 @@ func (b *Backup) plan(ctx context.Context, requests []Request) ([]job, error) {
 	})
 	jobs := make([][]job, len(packs))
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentIndexes)
+	group.SetLimit(b.repository.SmallReads())
 	for i, pack := range packs {
 		group.Go(func() error {
 			index, err := b.index(ctx, pack, withSlots)

@@ -30,7 +30,7 @@ func (l *leftovers) load(ctx context.Context, r *backup.Repository, inventory ba
 	l.runs, l.packs = map[string][]leftoverRun{}, newBackup(r, "", backup.PackList{})
 	l.packs.ScratchDir = dir
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentIndexes)
+	group.SetLimit(r.SmallReads())
 	for _, id := range ids {
 		for _, object := range inventory.IndexesOf(id) {
 			group.Go(func() error {

@@ -11,26 +11,45 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
 const (
 	// chunkSize is about the number of bytes that an object store sends in the time of one round trip.
 	chunkSize = 1 << 20
-	// maxReadAhead is the number of chunks that are downloaded ahead of a sequential reader. It hides 30 ms of latency
-	// at 500 MB/s.
-	maxReadAhead = 20
-	// readAheadStep is the number of those chunks that share a download.
+	// minDownloads is the limit of concurrent downloads on a host with few workers. Its read-ahead hides 30 ms of latency at
+	// 500 MB/s.
+	minDownloads = 10
+	// readAheadStep is the number of chunks that share a download ahead of a sequential reader.
 	readAheadStep = 4
-	// maxDownloads limits the concurrent downloads, and so the memory. Each reads up to packsPerDownload packs at once.
-	maxDownloads, packsPerDownload = 10, 6
+	// packsPerDownload is the number of packs that a download reads at once.
+	packsPerDownload = 6
 	// packsPerCatalogs replaces packsPerDownload for catalogs, which are scattered over all packs.
 	packsPerCatalogs = 16
-	// minCacheSize keeps chunks from being evicted before their reader has reached them.
-	minCacheSize = 4 * maxReadAhead * chunkSize
+	// The cache holds cachedReadAheads times the read-ahead, so that no chunk is evicted before its reader has reached it.
+	cachedReadAheads = 4
 	// interruptDelay lets a working store complete its downloads, so that PostgreSQL cancels the query as usual.
 	interruptDelay = 2 * time.Second
 )
+
+// limits bound the resources of a cache.
+type limits struct {
+	downloads int   // concurrent ones, which determine the memory
+	readAhead int64 // chunks that are downloaded ahead of a sequential reader
+	size      int64 // bytes on disk
+}
+
+// limitsOf returns the limits for Options.Workers and Options.CacheSize.
+func limitsOf(o Options) limits {
+	// One reader takes half of the downloads, and leaves the others for random reads.
+	const chunksPerDownload = readAheadStep / 2
+	const bytesPerChunk = cachedReadAheads * chunkSize
+	l := limits{downloads: max(backup.Transfers(o.Workers), minDownloads)}
+	l.size = max(int64(o.CacheSize), minDownloads*chunksPerDownload*bytesPerChunk)
+	l.readAhead = min(int64(l.downloads)*chunksPerDownload, l.size/bytesPerChunk)
+	return l
+}
 
 // source is a file of the backup, with the state of its read-ahead. cache.mu guards that state.
 type source struct {
@@ -98,6 +117,7 @@ func (c *chunk) await() bool {
 // cache downloads chunks into files, and evicts the oldest. It is safe for concurrent use.
 type cache struct {
 	fs        *FS
+	limits    limits
 	ctx       context.Context // of all downloads
 	cancel    context.CancelFunc
 	slots     chan struct{}
@@ -112,9 +132,8 @@ type cache struct {
 }
 
 func newCache(ctx context.Context, m *FS) *cache {
-	c := &cache{
-		fs: m, slots: make(chan struct{}, maxDownloads), chunks: map[chunkID]*chunk{}, interrupted: make(chan struct{}),
-	}
+	c := &cache{fs: m, limits: limitsOf(m.options), chunks: map[chunkID]*chunk{}, interrupted: make(chan struct{})}
+	c.slots = make(chan struct{}, c.limits.downloads)
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	return c
 }
@@ -200,7 +219,7 @@ func (c *cache) request(id chunkID) (found *chunk, isOwn bool) {
 	case s.last, s.last - 1:
 		// The kernel's concurrent requests for a sequential reader arrive in any order.
 	case s.last + 1:
-		s.last, s.ahead = id.number, min(2*s.ahead+1, maxReadAhead)
+		s.last, s.ahead = id.number, min(2*s.ahead+1, c.limits.readAhead)
 		c.readAhead(s)
 	default:
 		s.last, s.ahead = id.number, 0
@@ -268,7 +287,7 @@ func (c *cache) finish(chunks []*chunk, err error) {
 		c.stored = append(c.stored, next)
 		c.size += next.size()
 	}
-	for c.size > max(int64(c.fs.options.CacheSize), minCacheSize) {
+	for c.size > c.limits.size {
 		c.discard(c.stored[0])
 		c.size -= c.stored[0].size()
 		c.stored = c.stored[1:]

@@ -106,7 +106,23 @@ func TestAFileBehavesLikeItsCopyInMemory(t *testing.T) {
 	}
 }
 
+func TestWorkersRaiseTheReadAheadAsFarAsTheCachePermits(t *testing.T) {
+	for _, c := range []struct {
+		options Options
+		want    limits
+	}{
+		{Options{Workers: 1}, limits{downloads: 10, readAhead: 20, size: 80 << 20}},
+		{Options{Workers: 16, CacheSize: 1 << 30}, limits{downloads: 32, readAhead: 64, size: 1 << 30}},
+		{Options{Workers: 16, CacheSize: 100 << 20}, limits{downloads: 32, readAhead: 25, size: 100 << 20}},
+	} {
+		if got := limitsOf(c.options); got != c.want {
+			t.Errorf("%d workers and %d bytes: got %+v, want %+v", c.options.Workers, c.options.CacheSize, got, c.want)
+		}
+	}
+}
+
 func TestConcurrentReadersOfMoreThanTheCache(t *testing.T) {
+	const minCacheSize = 80 << 20
 	want := randomBytes(minCacheSize + 8*chunkSize)
 	open, _ := backUp(t, want)
 	f := open()

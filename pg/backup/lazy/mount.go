@@ -41,6 +41,8 @@ type Options struct {
 	User sysuser.User
 	// CacheSize limits the chunks on disk. It is raised to the size that read-ahead needs.
 	CacheSize pg.Bytes
+	// Workers raises the concurrent downloads and the read-ahead, as in backup.Transfers.
+	Workers int
 	// OnError receives the cause of each failed operation, which the kernel cannot pass on. It is called concurrently.
 	OnError func(error)
 }

@@ -52,8 +52,8 @@ type storedSegment struct {
 	reachableSegment
 }
 
-// VerifyChain reads firstBatch segments concurrently, and doubles that up to maxBatch, which hides the store's latency.
-const firstBatch, maxBatch = 4, 16
+// VerifyChain reads firstBatch segments concurrently, and doubles that up to backup.Repository.SmallReads.
+const firstBatch = 4
 
 // VerifyChain reads the segments of a backup's recovery window up to target. A listing alone cannot show whether an
 // object is truncated or undecryptable, or whether a commit follows a given time.
@@ -88,7 +88,7 @@ func (c Chain) Repeat(ctx context.Context, r *backup.Repository, e backup.Entry,
 			break
 		}
 		batch := make([]segmentSummary, min(batchSize, end-next))
-		batchSize = min(2*batchSize, maxBatch)
+		batchSize = min(2*batchSize, uint64(r.SmallReads()))
 		errs := make([]error, len(batch))
 		var reads sync.WaitGroup
 		for i := range batch {

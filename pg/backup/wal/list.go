@@ -69,14 +69,11 @@ func (l listing) segment(number uint64) reachableSegment {
 // file returns the name of a segment along the history.
 func (l listing) file(number uint64) string { return segmentOf(l.history, number, l.size) }
 
-// concurrentListings is the number of prefixes that are listed concurrently.
-const concurrentListings = 16
-
 // listEach lists prefixes concurrently, and calls visit with one listing at a time. It stops at the first error.
 func listEach(ctx context.Context, r *backup.Repository, prefixes []string, visit func([]backup.Object) error) error {
 	var mu sync.Mutex
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentListings)
+	group.SetLimit(r.SmallReads())
 	for _, prefix := range prefixes {
 		group.Go(func() error {
 			objects, err := r.List(ctx, prefix)

@@ -133,6 +133,7 @@ func New(c Config) *Manager {
 		Repositories: repositories.New(c.Record, c.DataDir), Resolver: c.Resolver, Lifetime: lifetime,
 		Log: c.Logger, Warnings: c.Warnings, CatchUp: local.NewCatchUp(c.Record), RecordChanged: c.RecordChanged,
 	}
+	env.Repositories.Node = env.Node
 	env.Repositories.Allow = c.Host.CheckRepository
 	env.Repositories.FirstUnarchived = c.FirstUnarchived
 	m := &Manager{

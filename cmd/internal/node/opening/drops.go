@@ -91,6 +91,7 @@ func (s DropSearch) report(ctx context.Context, removals wal.Removals, found fun
 // scan reads the WAL of the period. It returns a part for each readable range, in order, even with an error.
 func (s DropSearch) scan(ctx context.Context) (parts []wal.Removals, err error) {
 	config := repositories.ConfigOf(s.Request.Repository)
+	config.Workers = s.Request.Workers
 	config.Retry = backup.Retry{For: retryTimeout}
 	repository, err := backup.Open(ctx, config)
 	if err != nil {

@@ -38,7 +38,7 @@ func (o *opening) fetcher(ctx context.Context) (fetch recovery.FetchFunc, releas
 	}
 	from.ScratchDir = o.dirs.cache
 	o.mounted, err = lazy.Mount(ctx, lazy.Options{
-		Backup: from, MountPoint: o.dirs.mountPoint(), Dir: o.dirs.cache, User: o.user,
+		Backup: from, MountPoint: o.dirs.mountPoint(), Dir: o.dirs.cache, User: o.user, Workers: o.Workers,
 		CacheSize: min(cmp.Or(o.CacheSize, defaultCacheSize), disks.SpareSpace(o.dirs.cache)/4),
 		OnError: func(err error) {
 			o.readErr.Store(&err)

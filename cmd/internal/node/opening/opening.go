@@ -145,6 +145,7 @@ func (o *opening) run(ctx context.Context, use func(context.Context, *Server) er
 		return err
 	}
 	o.config = repositories.ConfigOf(o.Repository)
+	o.config.Workers = o.Workers
 	o.config.Headers = new(backup.HeaderCache)
 	o.config.Retry = backup.Retry{
 		For: cmp.Or(o.RetryFor, retryTimeout), Notify: func(err error) { o.observer.warn("%v; retrying", err) },

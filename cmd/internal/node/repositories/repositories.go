@@ -41,6 +41,8 @@ type Set struct {
 	FirstUnarchived func(ctx context.Context, node string) (string, error)
 	// UploadWait is the wal.Uploads.Wait of the repositories that may receive WAL.
 	UploadWait time.Duration
+	// Node is the name of the local node, whose spec.Node.Workers applies. If it is empty, the default applies.
+	Node string
 	// stateDir is a local directory with a marker file for each repository that the cluster uses.
 	stateDir string
 	segments *backup.SegmentCache
@@ -84,6 +86,8 @@ func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) 
 	}
 	config := ConfigOf(r)
 	config.Retry, config.Segments = s.Retry, s.segments
+	node, _ := s.Record().Spec.Node(s.Node)
+	config.Workers = node.Workers
 	repository, err := backup.Open(ctx, config)
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", r.Name, err)

@@ -338,3 +338,17 @@ func TestAVanishedBackupStaysKnownWhateverItsReasonSays(t *testing.T) {
 		}
 	}
 }
+
+func TestTheWorkersOfTheNodeRaiseTheConcurrentReads(t *testing.T) {
+	s := newShelf(t)
+	s.rec.Spec.Nodes = []spec.Node{{Name: "small", Workers: 1}, {Name: "large", Workers: 40}}
+	for node, want := range map[string]int{"small": 16, "large": 80} {
+		s.set.Node = node
+		r, err := s.set.Open(t.Context(), "main")
+		s.must(err)
+		if got := r.SmallReads(); got != want {
+			t.Errorf("node %s has %d concurrent reads, want %d", node, got, want)
+		}
+		r.Close()
+	}
+}

@@ -400,6 +400,7 @@ func (w *wiring) openOperator(connections *linkChecks) *gitsource.Loop {
 	d, m, name, log := w.d, w.m, w.d.start.Node.Name, w.d.logs.Component(logs.Leader)
 	host := m.local.host
 	repos := repositories.New(m.store.Record, d.dataDir)
+	repos.Node = name
 	repos.Allow = w.policy.CheckRepository
 	repos.FirstUnarchived = w.firstUnarchivedOn
 	sender := notifier.Sender{
