@@ -55,7 +55,7 @@ func TestFetchRestoresAllFiles(t *testing.T) {
 			if last != total || total != pg.Bytes(e.Size) {
 				t.Errorf("progress ended with %d of %d, want %d", last, total, e.Size)
 			}
-			if err := CheckStored(t.Context(), r, e, 0, nil); err != nil {
+			if err := CheckStored(t.Context(), r, e, CheckOptions{}); err != nil {
 				t.Error(err)
 			}
 			if err := errors.Join(CheckLayout(t.Context(), r, e), CheckKey(t.Context(), r, e.ID)); err != nil {
@@ -241,7 +241,7 @@ func TestErrorNamesTheMissingObject(t *testing.T) {
 			o := options(t, r, e)
 			wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, strings.TrimSuffix(object, ".zst"))
 			wantNoDataDir(t, o.Dir)
-			wantError(t, CheckStored(t.Context(), r, e, 0, nil), backup.ErrDamaged, object)
+			wantError(t, CheckStored(t.Context(), r, e, CheckOptions{}), backup.ErrDamaged, object)
 		})
 	}
 }
@@ -261,7 +261,7 @@ func TestErrorNamesTheDamagedObject(t *testing.T) {
 				if err := damage(filepath.Join(dir, object)); err != nil {
 					t.Fatal(err)
 				}
-				wantError(t, CheckStored(t.Context(), r, e, 0, nil), backup.ErrDamaged, object)
+				wantError(t, CheckStored(t.Context(), r, e, CheckOptions{}), backup.ErrDamaged, object)
 				if kind == "pack" && (name == "flipped last byte" || name == "trailing byte") {
 					return // Fetch reads only the frames of a pack, and these are intact
 				}
@@ -308,7 +308,7 @@ func TestWrongKeyIsReported(t *testing.T) {
 				wantError(t, Fetch(t.Context(), o), backup.ErrUnauthenticated, "packs.json", key)
 			} else {
 				wantError(t, Fetch(t.Context(), o), backup.ErrKey, "map.zst.age")
-				if err := CheckStored(t.Context(), r, e, 0, nil); err != nil {
+				if err := CheckStored(t.Context(), r, e, CheckOptions{}); err != nil {
 					t.Errorf("CheckStored needs no key: %v", err)
 				}
 			}
@@ -333,7 +333,7 @@ func TestInvalidCatalogEntriesAreRejected(t *testing.T) {
 			e := good
 			corrupt(&e)
 			wantError(t, Fetch(t.Context(), options(t, r, e)), nil)
-			wantError(t, CheckStored(t.Context(), r, e, 0, nil), nil)
+			wantError(t, CheckStored(t.Context(), r, e, CheckOptions{}), nil)
 		})
 	}
 }

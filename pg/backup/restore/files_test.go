@@ -1,9 +1,11 @@
 package restore
 
 import (
+	"context"
 	"errors"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
@@ -81,7 +83,7 @@ func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
 	if err := errors.Join(err, r.Delete(t.Context(), missing)); err != nil {
 		t.Fatal(err)
 	}
-	damage, found := errors.AsType[*DamageError](CheckStored(t.Context(), r, second, 0, nil))
+	damage, found := errors.AsType[*DamageError](CheckStored(t.Context(), r, second, CheckOptions{}))
 	if !found || !slices.Equal(damage.Objects, []string{changed, missing}) {
 		t.Fatalf("got %+v, want the changed pack and the missing index", damage)
 	}
@@ -93,7 +95,23 @@ func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
 		}
 	}
 	next := addBackup(t, r, "20260106T020000Z-nightly", &second, sample())
-	if err := CheckStored(t.Context(), r, next, 0, nil); err != nil || next.Parent != second.ID {
+	if err := CheckStored(t.Context(), r, next, CheckOptions{}); err != nil || next.Parent != second.ID {
 		t.Errorf("the next backup has the parent %q: %v", next.Parent, err)
+	}
+}
+
+func TestTheCheckOfStoredObjectsPacesAllItsReads(t *testing.T) {
+	r, e, _ := store(t, backup.Config{}, sample())
+	var paced atomic.Int64
+	var total pg.Bytes
+	err := CheckStored(t.Context(), r, e, CheckOptions{
+		Progress: func(_, all pg.Bytes) { total = all },
+		Pace: func(_ context.Context, bytes int) error {
+			paced.Add(int64(bytes))
+			return nil
+		},
+	})
+	if err != nil || total == 0 || paced.Load() != int64(total) {
+		t.Errorf("%d of %d bytes were paced: %v", paced.Load(), total, err)
 	}
 }

@@ -62,25 +62,30 @@ func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup
 	return nil
 }
 
+// CheckOptions configures CheckStored. The zero value is valid.
+type CheckOptions struct {
+	// Workers is as in Options.
+	Workers int
+	// Progress, if not nil, receives stored byte counts, and is never called concurrently.
+	Progress func(done, total pg.Bytes)
+	// Pace, if not nil, is called concurrently with the bytes of each read, and may delay the check until ctx is done.
+	Pace func(ctx context.Context, bytes int) error
+}
+
 // CheckStored verifies the size and SHA-256 of all objects that a backup needs, including those that it shares. It is
-// faster than a restore and needs no key. The progress function, if not nil, receives stored byte counts and is never
-// called concurrently. If objects are missing or modified, the error wraps a *DamageError that lists all of them.
-// workers is as in Options.
-func CheckStored(
-	ctx context.Context, r *backup.Repository, e backup.Entry, workers int, progress func(done, total pg.Bytes),
-) error {
+// faster than a restore and needs no key. If objects are missing or modified, the error wraps a *DamageError that lists all
+// of them.
+func CheckStored(ctx context.Context, r *backup.Repository, e backup.Entry, o CheckOptions) error {
 	if err := e.CheckUsable(); err != nil {
 		return err
 	}
-	if err := checkStored(ctx, r, e, workers, progress); err != nil {
+	if err := checkStored(ctx, r, e, o); err != nil {
 		return fmt.Errorf("backup %s: %w", e.ID, err)
 	}
 	return nil
 }
 
-func checkStored(
-	ctx context.Context, r *backup.Repository, e backup.Entry, workers int, progress func(done, total pg.Bytes),
-) error {
+func checkStored(ctx context.Context, r *backup.Repository, e backup.Entry, o CheckOptions) error {
 	if err := checkEntry(e); err != nil {
 		return err
 	}
@@ -95,14 +100,19 @@ func checkStored(
 		total += object.Size
 	}
 	var done atomic.Int64
-	stop := reportProgress(progress, &done, total)
+	stop := reportProgress(o.Progress, &done, total)
 	defer stop()
 	faults := make([]error, len(objects))
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(backup.Transfers(workers))
+	group.SetLimit(backup.Transfers(o.Workers))
 	for i, object := range objects {
 		group.Go(func() error {
-			err := CheckObject(ctx, r, object, func(n int) { done.Add(int64(n)) })
+			err := CheckObject(ctx, r, object, func(n int) {
+				done.Add(int64(n))
+				if o.Pace != nil {
+					_ = o.Pace(ctx, n) // the next read detects a cancellation
+				}
+			})
 			// Damage does not stop the check, so that all damaged objects are reported.
 			if errors.Is(err, backup.ErrDamaged) {
 				faults[i], err = err, nil

@@ -93,7 +93,7 @@ func (r Runner) testRestore(
 	}
 	if errors.Is(err, backup.ErrDamaged) {
 		// The restore stopped at the first damaged object. Find all of them, because other backups may share them.
-		if all := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.In("reading")); errors.Is(all, backup.ErrDamaged) {
+		if all := r.readStored(ctx, repository, entry, progress); errors.Is(all, backup.ErrDamaged) {
 			err = all
 		}
 	}
@@ -155,7 +155,7 @@ func (r Runner) checkStored(
 func (r Runner) checkObjectsAndMap(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress Progress,
 ) (text string, err error) {
-	if err := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.In("reading")); err != nil {
+	if err := r.readStored(ctx, repository, entry, progress); err != nil {
 		return "", err
 	}
 	text = fmt.Sprintf("all stored objects (%s) are as they were written", pg.Bytes(entry.Stored).Human())
@@ -165,6 +165,12 @@ func (r Runner) checkObjectsAndMap(
 		return text + "; the map was not checked, because this node does not have the backup's key", nil
 	}
 	return text, err
+}
+
+// readStored is restore.CheckStored with the workers and the pace of the job.
+func (r Runner) readStored(ctx context.Context, repository *backup.Repository, entry backup.Entry, progress Progress) error {
+	o := restore.CheckOptions{Workers: r.env.Workers(), Progress: progress.In("reading"), Pace: r.pacer.Wait}
+	return restore.CheckStored(ctx, repository, entry, o)
 }
 
 // saveVerification stores the result of a verification with the backup, whose entry is from the start of the verification.
