@@ -251,7 +251,14 @@ func (d *dataPlanner) isDamaged(repository, id string) bool {
 func (d *dataPlanner) failsOnDamage(current state.Assignment) bool {
 	report, source := d.obs.Nodes[current.Node].Report, current.Restore()
 	fails := current.Data.Generation > report.Data.Generation && report.Problem != nil
-	return fails && source != nil && d.isDamaged(source.Repository, source.Backup)
+	if !fails || source == nil {
+		return false
+	}
+	// The node finds the damage minutes before the primary's next survey does.
+	if report.Problem.Impossible && report.Problem.Step == state.StepRestore {
+		return true
+	}
+	return d.isDamaged(source.Repository, source.Backup)
 }
 
 // cloneAssignments returns the next assignment of a standby that is to be cloned, and its target assignment.

@@ -22,6 +22,13 @@ func TestCloneFromChoosesTheSource(t *testing.T) {
 			r.Surveys = surveys
 		}
 	}
+	var problem *state.Problem
+	impossible := func(step state.StepKind) func(*state.Record) {
+		return func(r *state.Record) {
+			cloning(nil)(r)
+			*problem = state.Problem{Step: step, Impossible: true}
+		}
+	}
 	for name, test := range map[string]struct {
 		change func(*state.Record)
 		want   string
@@ -36,6 +43,8 @@ func TestCloneFromChoosesTheSource(t *testing.T) {
 		"a failing clone":                         {cloning(nil), "repository main"},
 		"a failing clone from a damaged backup":   {cloning(damageOf("x")), "a"},
 		"a failing clone beside a damaged backup": {cloning(damageOf("y")), "repository main"},
+		"damage that only the node has found":     {impossible(state.StepRestore), "a"},
+		"the rewind that has led to the clone":    {impossible(state.StepRewind), "repository main"},
 		"a standby that never caught up": {func(r *state.Record) {
 			b := r.Assignments["b"]
 			b.Data.State = state.DataCatchingUp
@@ -47,7 +56,8 @@ func TestCloneFromChoosesTheSource(t *testing.T) {
 			obs := w.Observed()
 			b := obs.Nodes["b"]
 			b.Report.Data.Rewinding = true
-			b.Report.Problem = &state.Problem{Step: state.StepRestore}
+			problem = &state.Problem{Step: state.StepRestore}
+			b.Report.Problem = problem
 			obs.Nodes["b"] = b
 			rec, desired := *w.Record, *w.Record.Spec
 			desired.Repositories = []spec.Repository{spec.NewRepository("main")}

@@ -18,13 +18,35 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/reconcile/agent"
 	staging "github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Restore creates the data directory of a standby or of a new cluster from a backup. For the latter, it recovers the
-// backup to the assignment's target. The primary of an existing cluster is restored by staging instead.
+// backup to the assignment's target. The primary of an existing cluster is restored by staging instead. The error matches
+// agent.ErrImpossible if a standby needs another source.
 func (pr *Provisioner) Restore(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
+	err := pr.restore(ctx, inst, a, progress)
+	if needsOtherSource(a, err) {
+		return agent.Mark(agent.ErrImpossible, err)
+	}
+	return err
+}
+
+// needsOtherSource reports whether the restore of an assignment has failed in a way that only a clone of a server repairs.
+func needsOtherSource(a state.Assignment, failure error) bool {
+	if a.Role() != state.RoleStandby || !errors.Is(failure, backup.ErrDamaged) {
+		return false
+	}
+	// Otherwise the next attempt chooses another backup.
+	return repositories.IsBackupID(a.Restore().Backup)
+}
+
+// restore implements Restore.
+func (pr *Provisioner) restore(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
 ) error {
 	secrets, ok := pr.passwords.Secrets()
@@ -321,6 +343,9 @@ func (pr *Provisioner) chooseBackup(
 		return entry, source, err
 	}
 	entry, err = repositories.ChooseBackup(entries, source.Backup, source.Target, history)
+	if named, _ := repositories.FindBackup(entries, source.Backup, history); err != nil && named.Damaged != "" {
+		return entry, source, agent.Mark(backup.ErrDamaged, err)
+	}
 	return entry, source, cmp.Or(err, checkSuitable(entry, a))
 }
 
@@ -328,8 +353,8 @@ func (pr *Provisioner) chooseBackup(
 func checkSuitable(entry backup.Entry, a state.Assignment) error {
 	switch {
 	case a.Role() == state.RoleStandby && entry.RestoreError() != "":
-		return fmt.Errorf("backup %s could not be restored when it was verified (%s): "+
-			"choose another one, or clone the node from the primary", entry.ID, entry.RestoreError())
+		return agent.Mark(backup.ErrDamaged, fmt.Errorf("backup %s could not be restored when it was verified (%s): "+
+			"choose another one, or clone the node from the primary", entry.ID, entry.RestoreError()))
 	case a.SystemID != 0 && entry.SystemID != a.SystemID:
 		return repositories.OtherSystemError(entry)
 	case entry.Version != a.Server.Version:

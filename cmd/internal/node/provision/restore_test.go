@@ -76,6 +76,40 @@ func TestRestoreChoosesABackupOfTheRightSystem(t *testing.T) {
 	}
 }
 
+func TestOnlyAStandbyGivesUpANamedBackupThatIsDamaged(t *testing.T) {
+	pr := &Provisioner{env: nodetest.UpgradedRepository(t)}
+	assignment := func(duty state.Duty, id string) state.Assignment {
+		return state.Assignment{
+			SystemID: 18, Duty: duty, Config: state.Config{Server: state.Server{Version: 18}},
+			Data: state.Data{Source: state.RestoreFrom(&state.RestoreSource{Backup: id})},
+		}
+	}
+	named := assignment(state.Follow{}.Duty(), nodetest.AfterUpgrade)
+	repository, err := pr.openSource(t.Context(), named)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repository.Close()
+	if err := repository.SaveVerification(t.Context(), nodetest.AfterUpgrade, backup.Verification{Error: "a lost pack"}); err != nil {
+		t.Fatal(err)
+	}
+	_, _, recorded := pr.chooseBackup(t.Context(), repository, named)
+	for rule, c := range map[string]struct {
+		a       state.Assignment
+		failure error
+		want    bool
+	}{
+		"recorded damage":   {named, recorded, true},
+		"an outage":         {named, backup.ErrUnavailable, false},
+		"the latest backup": {assignment(state.Follow{}.Duty(), state.BackupLatest), backup.ErrDamaged, false},
+		"a primary":         {assignment(state.Primary{}.Duty(), nodetest.AfterUpgrade), backup.ErrDamaged, false},
+	} {
+		if got := needsOtherSource(c.a, c.failure); got != c.want {
+			t.Errorf("%s: got %t after %v", rule, got, c.failure)
+		}
+	}
+}
+
 func TestPruneOfStandaloneAndKeptBackups(t *testing.T) {
 	env, now := nodetest.UpgradedRepository(t), time.Now()
 	r, pr := jobs.NewRunner(env, jobs.Config{}), &Provisioner{env: env}
