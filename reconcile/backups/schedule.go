@@ -117,7 +117,7 @@ func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string
 
 // The values of Job.By for a backup that an operation or damage has made necessary.
 const (
-	ByUpgrade = "upgrade" // a major upgrade or its rollback
+	ByUpgrade = "upgrade" // a major upgrade, the repair of its indexes, or its rollback
 	ByRestore = "restore"
 	ByDamage  = "damage"
 )
@@ -129,7 +129,7 @@ func IsReplacement(job *state.Job) bool {
 }
 
 // replacementCause returns the reason why the backups in a repository no longer lead to the present, as a value of Job.By,
-// or an empty string. since is the end of a restore or the discovery of damage, and zero for an upgrade.
+// or an empty string. since is the time of that cause, and zero for the upgrade itself.
 func replacementCause(rec *state.Record, repository string) (by string, since time.Time) {
 	catalog := rec.Catalogs[repository].Backups
 	survey := rec.Surveys[repository]
@@ -148,6 +148,9 @@ func replacementCause(rec *state.Record, repository string) (by string, since ti
 		return ByDamage, survey.NeededSince
 	case len(restores) > 0 && len(catalog) > 0 && !slices.ContainsFunc(catalog, continued):
 		return ByRestore, restores[len(restores)-1].Restored
+	case newest.ID != "" && newest.Started.Before(rec.IndexesRepaired):
+		// The first backup after an upgrade cannot wait for the repairs, so it has the wrong indexes.
+		return ByUpgrade, rec.IndexesRepaired
 	}
 	return "", time.Time{}
 }
@@ -226,6 +229,10 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 	if awaitsBackup(rec, b.Repository, since) {
 		return nil
 	}
+	if state.IsRebuildingIndexes(rec, obs) {
+		// The verification would report the indexes that ram is already repairing. A new backup follows the repairs.
+		return nil
+	}
 	newest, ok := newestOf(rec.Catalogs[b.Repository].Backups, b.Name)
 	if !ok {
 		return nil // there is nothing to verify until there is a backup
@@ -246,7 +253,9 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 // awaitsBackup reports whether a verification that is due since the given time waits for a backup in progress, which will
 // be the newest. It waits for only one, because the next may begin at once.
 func awaitsBackup(rec *state.Record, repository string, since time.Time) bool {
-	if last, ok := lastBackupJob(rec, repository); ok && last.Finished.After(since) {
+	last, ok := lastBackupJob(rec, repository)
+	// A backup from before the repair of indexes does not count, because its verification would report them.
+	if ok && last.Finished.After(since) && !last.Started.Before(rec.IndexesRepaired) {
 		return false
 	}
 	return slices.ContainsFunc(rec.ActiveJobs(), func(o state.Operation) bool {

@@ -2,6 +2,7 @@ package backups_test
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -495,6 +496,51 @@ func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
 	c.report(state.OutcomeCanceled)
 	c.step()
 	c.want("after it was canceled", c.at("2026-11-23 12:00:00"), "")
+}
+
+func TestABackupFollowsTheRepairOfIndexesAndIsVerifiedInstead(t *testing.T) {
+	b := reconciletest.NightlyBackup()
+	b.Verify = &spec.Verify{Schedule: "0 4 * * *"}
+	c := scheduled(t, "2026-11-23 01:00:00", b)
+	repair := func(kind pg.SuspectKind, name string) state.Repair {
+		return state.Repair{Object: pg.Suspect{Kind: kind, Name: name, Verdict: pg.Differs}}
+	}
+	one, two, column := repair(pg.SuspectIndex, "one"), repair(pg.SuspectIndex, "two"), repair(pg.SuspectGenerated, "generated")
+	done := func(r state.Repair) { c.do(state.Command{Progress: &state.Progress{DoneRepairs: []string{r.ID()}}}) }
+	taken := func(id string) state.CatalogBackup {
+		return state.CatalogBackup{ID: id, Name: b.Name, Started: c.obs.Now}
+	}
+	c.rec.Repairs = []state.Repair{one, two, column}
+	c.want("a backup does not wait", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
+	first := taken("first")
+	c.report(state.OutcomeDone, first)
+	c.at("2026-11-23 04:30:00")
+	c.want("during the rebuilds", c.step(), "")
+
+	failed := c.obs
+	failed.Nodes = maps.Clone(c.obs.Nodes)
+	primary := failed.Nodes["a"]
+	primary.Report.Repairs = []state.RepairReport{{ID: one.ID(), Obstacle: "no space"}, {ID: two.ID(), Obstacle: "no space"}}
+	failed.Nodes["a"] = primary
+	if begin, _ := backups.NextJob(c.rec, failed); begin == nil || begin.Job.Kind != state.JobVerify {
+		t.Errorf("after the rebuilds have failed, the next job is %+v, want the verification", begin)
+	}
+
+	done(one)
+	c.want("while an index remains", c.step(), "")
+	done(two)
+	c.want("after the last index", c.step(), "backup  on b, attempt 1")
+	c.want("during that backup", c.step(), "")
+	c.report(state.OutcomeDone, first, taken("second"))
+	c.step()
+	c.want("after that backup", c.step(), "verify nightly on b, attempt 1")
+	if c.job().Backup != "second" {
+		t.Errorf("backup %s is verified, want the one after the repairs", c.job().Backup)
+	}
+	c.report(state.OutcomeDone, c.rec.Catalogs["main"].Backups...)
+	c.at("2026-11-23 05:00:00")
+	done(column)
+	c.want("after the repair of a column", c.step(), "")
 }
 
 // restoreTo records a completed restore.

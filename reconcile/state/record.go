@@ -115,6 +115,8 @@ type Record struct {
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 	// Repairs are the objects that major upgrades may have left wrong, oldest first.
 	Repairs []Repair `json:"repairs,omitempty"`
+	// IndexesRepaired is when the last index left Repairs. Earlier backups may have wrong indexes. It is zero for never.
+	IndexesRepaired time.Time `json:"indexes_repaired,omitzero" since:"9"`
 
 	// Migrations is written only by ram 0.2; see CheckRemovedFeatures.
 	Migrations []Migration `json:"migrations,omitempty"`

@@ -12,6 +12,9 @@ import (
 // DeferredRepairFormat is the first format that has the verdict pg.Deferred.
 const DeferredRepairFormat = 9
 
+// indexesRepairedFormat is the first format that has Record.IndexesRepaired.
+const indexesRepairedFormat = 9
+
 // Repair is an object that a major upgrade may have left wrong. It stays in Record.Repairs until a primary reports it
 // as done, an operator acknowledges it, or the upgrade is rolled back.
 type Repair struct {
@@ -31,8 +34,10 @@ func (r Repair) ID() string {
 // triggers and reach logical consumers. It rebuilds a pg.Deferred index only if that does not pass amcheck.
 func (r Repair) IsAutomatic() bool {
 	needsRebuild := slices.Contains([]pg.Verdict{pg.Differs, pg.Uncheckable, pg.Deferred}, r.Object.Verdict)
-	return r.Object.Kind == pg.SuspectIndex && needsRebuild && !r.Object.Exclusion
+	return r.isIndex() && needsRebuild && !r.Object.Exclusion
 }
+
+func (r Repair) isIndex() bool { return r.Object.Kind == pg.SuspectIndex }
 
 // RepairReport is a primary's latest result for a Repair.
 type RepairReport struct {
@@ -52,6 +57,15 @@ func DoneRepairs(rec *Record, obs Observed) (ids []string) {
 	return ids
 }
 
+// IsRebuildingIndexes reports whether the primary has yet to attempt an automatic repair, or has just completed one.
+func IsRebuildingIndexes(rec *Record, obs Observed) bool {
+	reports := obs.Nodes[rec.Primary].Report.Repairs
+	return slices.ContainsFunc(rec.Repairs, func(repair Repair) bool {
+		hasFailed := slices.ContainsFunc(reports, func(r RepairReport) bool { return r.ID == repair.ID() && r.Obstacle != "" })
+		return repair.IsAutomatic() && !hasFailed
+	})
+}
+
 // switchRepairs updates Record.Repairs when the cluster has switched to one of the two systems of an upgrade.
 func (r *Record) switchRepairs(u Upgrade) {
 	r.removeRepairs(func(repair Repair) bool { return repair.Attempt == u.Attempt })
@@ -69,6 +83,10 @@ func (r *Record) endRepairs(at time.Time, ids []string, verb, reason string) {
 	removed := r.removeRepairs(func(repair Repair) bool { return slices.Contains(ids, repair.ID()) })
 	if len(removed) == 0 {
 		return
+	}
+	isLastIndex := slices.ContainsFunc(removed, Repair.isIndex) && !slices.ContainsFunc(r.Repairs, Repair.isIndex)
+	if isLastIndex && r.Format >= indexesRepairedFormat {
+		r.IndexesRepaired = at
 	}
 	var paths []string
 	for _, repair := range removed[:min(len(removed), maxNamed)] {
