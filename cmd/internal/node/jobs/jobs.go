@@ -206,6 +206,14 @@ func (r Runner) backUp(ctx context.Context, job state.Job, progress Progress) (s
 		r.env.Log.Warn().Err(err).Str("repository", job.Repository).
 			Msg("could not delete incomplete backups; the next job retries")
 	}
+	unarchived, err := r.env.Repositories.MarkUnarchived(ctx, job.Repository, repository)
+	if len(unarchived) > 0 {
+		r.env.Log.Info().Strs("backups", unarchived).Msg("these backups precede the archive, and can be restored only to their end")
+	}
+	if err != nil {
+		r.env.Log.Warn().Err(err).Str("repository", job.Repository).
+			Msg("could not mark the backups that precede the archive; the next backup retries")
+	}
 	reencryptErr := wal.ReencryptHistories(ctx, repository)
 	result = r.backupResult(taken)
 	result.Warning = strings.Trim(taken.Warning+"; "+extendLocks(ctx, repository, progress), "; ")

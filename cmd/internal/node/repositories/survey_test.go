@@ -1,6 +1,7 @@
 package repositories_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -59,7 +60,7 @@ func newShelf(t *testing.T) *shelf {
 		}
 		s.must(s.r.SavePacks(t.Context(), id, backup.PackList{Packs: []backup.Pack{pack}}))
 		s.must(s.r.Publish(t.Context(), backup.Entry{
-			ID: id, SystemID: 7, Timeline: pg.Timeline(1 + n/5), StartLSN: pg.LSN(n<<20 + 40), StopLSN: pg.LSN(n<<20 + 40),
+			ID: id, ClusterID: "c1", SystemID: 7, Timeline: pg.Timeline(1 + n/5), StartLSN: pg.LSN(n<<20 + 40), StopLSN: pg.LSN(n<<20 + 40),
 			SegmentSize: 1 << 20, Started: minute(n), Finished: minute(n), PackCount: 1, Map: s.write(backup.MapName(id), nil),
 		}))
 	}
@@ -350,5 +351,48 @@ func TestTheWorkersOfTheNodeRaiseTheConcurrentReads(t *testing.T) {
 			t.Errorf("node %s has %d concurrent reads, want %d", node, got, want)
 		}
 		r.Close()
+	}
+}
+
+func TestOnlyABackupThatTheArchiveNeverContinuedBecomesStandalone(t *testing.T) {
+	for name, test := range map[string]struct {
+		before      *spec.Archive // from the minute since until minute 3
+		since       int
+		missing     string // the numbers of the segments
+		marks, want string
+	}{
+		"a backup before the archive":         {missing: "123", marks: "a", want: "2-2 4-9"},
+		"an archive that was elsewhere":       {before: &spec.Archive{Repository: "other"}, missing: "123", marks: "a", want: "2-2 4-9"},
+		"an archive that began in time":       {missing: "1", want: "2-9"},
+		"that archive, and a later loss":      {missing: "13", want: "2-2 4-9 damage"},
+		"a loss that adjoins the gap":         {missing: "1234", marks: "a", want: "2-2 4-4 7-9 minor"},
+		"the loss of the first segments":      {before: &spec.Archive{Repository: "main"}, missing: "123", want: "2-2 4-9 minor"},
+		"that loss in a copy":                 {before: &spec.Archive{CopyTo: []string{"main"}}, missing: "123", want: "2-2 4-9 minor"},
+		"a backup before the known revisions": {since: 3, missing: "123", want: "2-2 4-9 minor"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShelf(t)
+			segments, _ := filepath.Glob(filepath.Join(s.dir, "wal/0*/*/*"))
+			for _, n := range test.missing {
+				s.must(os.Remove(segments[n-'1']))
+			}
+			before := *s.rec.Spec
+			before.Archive = test.before
+			s.rec.Spec.Archive = &spec.Archive{Repository: "main"}
+			s.rec.History = []state.Revision{{Spec: &before, At: minute(test.since)}, {Spec: s.rec.Spec, At: minute(3)}}
+			s.rec.Primary = "a"
+			s.set.UploadWait = 0
+			s.set.FirstUnarchived = func(context.Context, string) (string, error) { return pg.SegmentName(2, 10, 1<<20), nil }
+			ids, err := s.set.MarkUnarchived(t.Context(), "main", s.r)
+			s.must(err)
+			marks := ""
+			for _, id := range ids {
+				marks += id[len(id)-1:]
+			}
+			if marks != test.marks {
+				t.Errorf("it has marked %q, want %q", marks, test.marks)
+			}
+			s.want(test.want)
+		})
 	}
 }
