@@ -51,7 +51,8 @@ type RamdFacts struct {
 	KeyID string `json:"key_id,omitempty"`
 	// PreviousKeyID identifies the previous cluster key while it remains in the host's key file.
 	PreviousKeyID string `json:"previous_key_id,omitempty"`
-	// LacksPasswordKey is set if the host has a cluster key file, but its password key is not Secrets.PasswordKey.
+	// LacksPasswordKey is set if the host has a cluster key file, but its password key is not Secrets.PasswordKey, or it
+	// lacks a retired key while there are RetiredPasswords.
 	LacksPasswordKey bool `json:"lacks_password_key,omitempty"`
 	// RetiredPasswords names the roles whose password in the spec needs one of Secrets.RetiredPasswordKeys.
 	RetiredPasswords []string `json:"retired_passwords,omitempty" since:"9"`

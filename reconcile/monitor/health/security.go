@@ -150,7 +150,7 @@ func checkKeys(c *cluster) List {
 
 // checkPasswordKeys is needed because the running cluster uses the copy of the key in the cluster state. A lost key
 // would otherwise be noticed only after a restore. It also reports the passwords that a retired key still decrypts.
-func checkPasswordKeys(c *cluster) List {
+func checkPasswordKeys(c *cluster) (found List) {
 	var lacking, retired []string
 	for _, n := range c.reachable {
 		if n.view.Report.LacksPasswordKey {
@@ -159,16 +159,16 @@ func checkPasswordKeys(c *cluster) List {
 		retired = append(retired, n.view.Report.RetiredPasswords...)
 	}
 	if len(lacking) > 0 && slices.ContainsFunc(c.rec.Spec.Roles, func(r spec.Role) bool { return r.Password != "" }) {
-		return warning(have(lacking)+" a cluster key file with another key for passwords than the cluster's, so a cluster "+
+		found = warning(have(lacking)+" a cluster key file with another key for passwords than the cluster's, so a cluster "+
 			"restored with it may be unable to decrypt the spec",
-			"restore the right file; to rotate to a new key, give every host its file, and run ramctrl secrets rotate")
+			"give every host the latest file; if that has a new key for passwords, then run ramctrl secrets rotate")
 	}
 	if len(retired) == 0 {
-		return nil
+		return found
 	}
 	slices.Sort(retired)
-	return warning("a retired key can decrypt the passwords of these roles: "+strings.Join(slices.Compact(retired), ", "),
-		"encrypt a new password for each with ramctrl secrets encrypt, and apply the spec")
+	message := "a retired key can decrypt the passwords of these roles: " + strings.Join(slices.Compact(retired), ", ")
+	return append(found, warning(message, "encrypt a new password for each with ramctrl secrets encrypt, and apply the spec")...)
 }
 
 func have(nodes []string) string {

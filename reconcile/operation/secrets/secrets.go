@@ -5,6 +5,7 @@
 package secrets
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -53,30 +54,47 @@ func Start(rec *state.Record, to state.Secrets) (state.StateChange, error) {
 // passwordKeyFormat is the first format with state.Secrets.RetiredPasswordKeys.
 const passwordKeyFormat = 9
 
-// WithPasswordKeys returns to with the password keys that the cluster has after the rotation. inFile is the password key
-// in the leader's key file, or empty, and to.CA must be derived from that file. If the cluster has never had inFile, it
-// becomes the password key, and the present one is retired. That is an error while the cluster's format is too old, or
-// while a reachable member has another key file.
-func WithPasswordKeys(rec *state.Record, obs state.Observed, to state.Secrets, inFile string) (state.Secrets, error) {
-	known := rec.Secrets.PasswordKeys()
-	// An outdated file must not bring back a retired key, which may be exposed.
-	if inFile == "" || slices.Contains(known, inFile) {
-		to.PasswordKey = rec.Secrets.PasswordKey
-		to.RetiredPasswordKeys = rec.Secrets.RetiredPasswordKeys
+// WithPasswordKeys returns to with the password keys that the cluster has after the rotation. inFile has the password keys
+// in the leader's key file, of which the last is the current one; it may be empty. to.CA must be derived from that file.
+//
+// If the cluster has never had that key, it becomes the password key, and all others are retired. WithPasswordKeys returns an
+// error if the key is retired, if the hosts' files disagree about it, or if the cluster's format is too old for a new one.
+func WithPasswordKeys(rec *state.Record, obs state.Observed, to state.Secrets, inFile []string) (state.Secrets, error) {
+	to.PasswordKey = rec.Secrets.PasswordKey
+	to.RetiredPasswordKeys = rec.Secrets.RetiredPasswordKeys
+	if len(inFile) == 0 {
+		return to, nil
+	}
+	known, current := rec.Secrets.PasswordKeys(), inFile[len(inFile)-1]
+	isNew := !slices.Contains(known, current)
+	if !isNew && current != rec.Secrets.PasswordKey {
+		// The file may be exposed, and the CA would be derived from it.
+		return state.Secrets{}, errors.New("the Raft leader has an outdated cluster key file, whose key for passwords is " +
+			"retired: copy the latest file to every host, and repeat the command")
+	}
+	// A wrong file on one host must neither retire the key, which cannot be undone, nor keep it unnoticed.
+	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {
+		view := obs.Nodes[name]
+		hasOtherFile := view.Reachable && view.Report.KeyID != to.CA.KeyID
+		if hasOtherFile && (isNew || view.Report.LacksPasswordKey) {
+			return state.Secrets{}, fmt.Errorf("the key for passwords is being replaced, but node %s does not report the Raft "+
+				"leader's cluster key file: copy the latest file to every host, and repeat the command", name)
+		}
+	}
+	if !isNew {
 		return to, nil
 	}
 	if rec.Format < passwordKeyFormat {
 		return state.Secrets{}, fmt.Errorf("the cluster key file has a new key for passwords, which needs cluster version %d, "+
 			"but the cluster has version %d: upgrade ramd on every node", passwordKeyFormat, rec.Format)
 	}
-	// A wrong file on one host must not retire the key, because that cannot be undone.
-	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {
-		if view := obs.Nodes[name]; view.Reachable && view.Report.KeyID != to.CA.KeyID {
-			return state.Secrets{}, fmt.Errorf("the Raft leader's cluster key file has a new key for passwords, but node %s "+
-				"does not report that file: copy the same file to every host, and repeat the command", name)
+	// The file may have retired keys that the cluster has never used.
+	for _, key := range inFile[:len(inFile)-1] {
+		if !slices.Contains(known, key) {
+			known = append(known, key)
 		}
 	}
-	to.PasswordKey = inFile
+	to.PasswordKey = current
 	to.RetiredPasswordKeys = strings.Join(known, " ")
 	return to, nil
 }

@@ -91,9 +91,11 @@ func TestThePasswordKeyFollowsTheKeyFile(t *testing.T) {
 	}{
 		{"a cluster without a key file keeps its key", "", 9, "id", "", "old present"},
 		{"an unchanged file keeps the key", "present", 9, "id", "", "old present"},
-		{"an outdated file does not bring back a retired key", "old", 9, "id", "", "old present"},
+		{"an outdated file brings back neither a retired key nor its CA", "old", 9, "id", "", "outdated cluster key file"},
 		{"a new key retires the present one", "new", 9, "id", "", "old present new"},
-		{"a new key needs the same file on every host", "new", 9, "other", "", "node c does not report that file"},
+		{"a new key needs the same file on every host", "new", 9, "other", "", "node c does not report"},
+		{"the leader lacks the new file of another host", "present", 9, "newer", "", "node c does not report"},
+		{"a key that the cluster has skipped is retired too", "old present skipped new", 9, "id", "", "old present skipped new"},
 		{"the file of an unreachable node is unknown", "new", 9, "other", "c silent 1m", "old present new"},
 		{"a new key needs the cluster version", "new", 8, "id", "", "needs cluster version 9"},
 		{"other rotations do not need it", "present", 8, "other", "", "old present"},
@@ -105,9 +107,10 @@ func TestThePasswordKeyFollowsTheKeyFile(t *testing.T) {
 			for name, id := range map[string]string{"a": "id", "b": "id", "c": c.keyIDOfC} {
 				v := obs.Nodes[name]
 				v.Report.KeyID = id
+				v.Report.LacksPasswordKey = id == "newer"
 				obs.Nodes[name] = v
 			}
-			to, err := secrets.WithPasswordKeys(&rec, obs, state.Secrets{CA: state.DerivedCA{KeyID: "id"}}, c.inFile)
+			to, err := secrets.WithPasswordKeys(&rec, obs, state.Secrets{CA: state.DerivedCA{KeyID: "id"}}, strings.Fields(c.inFile))
 			if err != nil {
 				if !strings.Contains(err.Error(), c.want) {
 					t.Errorf("got the error %q, want %q", err, c.want)

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -206,6 +207,15 @@ func (f *File) PasswordKey() string {
 func (f *File) RetiredPasswordKeys() []string {
 	c, _ := f.refresh()
 	return c.retired
+}
+
+// PasswordKeys returns RetiredPasswordKeys and then PasswordKey, or nil if the file has no password key.
+func (f *File) PasswordKeys() []string {
+	c, _ := f.refresh()
+	if c.passwordKey == "" {
+		return nil
+	}
+	return append(slices.Clone(c.retired), c.passwordKey)
 }
 
 // Problem returns the reason why the current content of the file is unusable, or nil.

@@ -57,7 +57,7 @@ new ones, and "ramctrl status" lists the roles that still need one.`,
 			return cli.Usagef("--password-key needs --rotate")
 		case passwordKey:
 			return a.keygen(args[0], clusterkey.RotateWithPasswordKey, "%s now contains a new key, a new key for passwords, "+
-				"and the previous ones. Copy it to every other host, and then run ramctrl secrets rotate.")
+				"and the previous ones. Copy it to every other host; ramctrl status then shows the next steps.")
 		case rotate:
 			return a.keygen(args[0], clusterkey.Rotate, "%s now contains a new key and the previous one. "+
 				"Copy it to every other host; ramctrl status lists the remaining hosts.")

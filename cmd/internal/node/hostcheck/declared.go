@@ -24,6 +24,13 @@ func (h *Result) tryPasswords(ck *Checker, c *spec.Cluster) {
 	// A node that has just joined may not have the cluster state yet. The other nodes check with the same key.
 	decrypts := !restores && rec.Secrets.PasswordKey != ""
 	for _, r := range c.Roles {
+		// The spec of the lost cluster is unknown, so an old value cannot be told from a new one.
+		if restores && password.IsFor(strings.Fields(rec.Secrets.RetiredPasswordKeys), r.Password) {
+			h.Warnings = append(h.Warnings, state.HostFinding{
+				Object: "role " + r.Name, Attributes: []string{"password"},
+				Text: "the password of role " + r.Name + " is encrypted for a retired key: replace it after the restore",
+			})
+		}
 		// A password that is not in a file is encrypted in the spec, and can be checked only with the key.
 		if !r.HasPassword() || r.PasswordFile == "" && !decrypts {
 			continue
@@ -48,6 +55,10 @@ func checkNotRetired(rec *state.Record, r spec.Role) error {
 	if password.IsFor(strings.Fields(rec.Secrets.RetiredPasswordKeys), r.Password) {
 		return errors.New("the password is encrypted for a key that this cluster has retired: " +
 			"choose a new password, run ramctrl secrets encrypt against this cluster, and replace the value")
+	}
+	if next := rec.Rotation.Next; next != nil && password.IsFor(strings.Fields(next.RetiredPasswordKeys), r.Password) {
+		return errors.New("the password is encrypted for a key that this cluster is retiring: wait for the end of the " +
+			"rotation, run ramctrl secrets encrypt again, and replace the value")
 	}
 	return nil
 }

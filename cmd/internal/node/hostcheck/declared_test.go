@@ -8,9 +8,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -66,5 +68,23 @@ func TestOnlyAMissingLocaleIsAFinding(t *testing.T) {
 	const missing, want = "no_SUCH.UTF-8", "is not installed"
 	if err := checkLocale(t.Context(), missing, programs); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("%s: got %v, want an error with %q", missing, err, want)
+	}
+}
+
+func TestAKeyAdmitsNoNewPasswordOnceItsRotationHasBegun(t *testing.T) {
+	key := password.NewKey()
+	value, err := password.Encrypt(password.PublicKey(key), "secret")
+	if err != nil {
+		t.Fatal(err)
+	}
+	role, rec := spec.Role{Name: "app"}, &state.Record{Secrets: state.Secrets{PasswordKey: key}}
+	role.Password = value
+	rec.Rotation.Next = &state.Secrets{PasswordKey: key}
+	if err := checkNotRetired(rec, role); err != nil {
+		t.Errorf("during a rotation that keeps the key: %v", err)
+	}
+	rec.Rotation.Next = &state.Secrets{PasswordKey: password.NewKey(), RetiredPasswordKeys: key}
+	if err := checkNotRetired(rec, role); err == nil || !strings.Contains(err.Error(), "is retiring") {
+		t.Errorf("during a rotation that replaces the key: %v", err)
 	}
 }

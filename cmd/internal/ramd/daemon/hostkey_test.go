@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -197,5 +198,17 @@ func TestSilentServerIsNotBlamedOnTheClusterKey(t *testing.T) {
 	_, err = joining.DialMember(ctx, listener.Addr().String(), "b")
 	if timeout, ok := errors.AsType[net.Error](err); !ok || !timeout.Timeout() || isAuthenticationError(err) {
 		t.Errorf("got %v, want a timeout", err)
+	}
+}
+
+func TestAKeyFileNeedsTheRetiredKeysWhileThePasswordsDo(t *testing.T) {
+	rec := &state.Record{Secrets: state.Secrets{PasswordKey: "new", RetiredPasswordKeys: "old"}}
+	for _, c := range []struct {
+		inFile, retiredPasswords string
+		want                     bool
+	}{{"", "", true}, {"old", "", true}, {"new", "", false}, {"new", "app", true}, {"old new", "app", false}} {
+		if got := lacksPasswordKey(strings.Fields(c.inFile), rec, strings.Fields(c.retiredPasswords)); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
+		}
 	}
 }

@@ -61,13 +61,13 @@ func (f keyFiles) read(_ context.Context, _ struct{}, previous keyState) (keySta
 	rec := f.record()
 	s.revision = rec.Revision
 	s.passwordKey = rec.Secrets.PasswordKey
-	if s.keyID != "" && s.passwordKey != "" {
-		s.lacksPasswordKey = f.key.PasswordKey() != s.passwordKey
-	}
 	// Decrypting every password is expensive too.
 	s.retiredPasswords = previous.retiredPasswords
 	if s.revision != previous.revision || s.passwordKey != previous.passwordKey {
 		s.retiredPasswords = retiredPasswords(rec)
+	}
+	if s.keyID != "" && s.passwordKey != "" {
+		s.lacksPasswordKey = lacksPasswordKey(f.key.PasswordKeys(), rec, s.retiredPasswords)
 	}
 
 	s.certificates = certificatesInUse(f.credentials, time.Now())
@@ -78,6 +78,18 @@ func (f keyFiles) read(_ context.Context, _ struct{}, previous keyState) (keySta
 		}
 	}
 	return s, nil
+}
+
+// lacksPasswordKey returns state.Report.LacksPasswordKey for the password keys of a file, of which the last is the current
+// one. retired names the roles whose password needs a retired key.
+func lacksPasswordKey(inFile []string, rec *state.Record, retired []string) bool {
+	if len(inFile) == 0 || inFile[len(inFile)-1] != rec.Secrets.PasswordKey {
+		return true
+	}
+	if len(retired) == 0 {
+		return false
+	}
+	return slices.ContainsFunc(rec.Secrets.PasswordKeys(), func(key string) bool { return !slices.Contains(inFile, key) })
 }
 
 // retiredPasswords returns state.Report.RetiredPasswords.

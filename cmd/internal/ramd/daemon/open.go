@@ -427,7 +427,7 @@ func (w *wiring) openOperator(connections *linkChecks) *gitsource.Loop {
 		Raft: m.voter.raftStatus, LastReport: m.agent.CurrentReport,
 		Push: m.instructor.pusher(w.ctx), PushPause: m.instructor.pushPause,
 		Calls:   w.openRequestCalls(connections, git, sender),
-		KeyFile: func() (state.DerivedCA, string) { return deriveCA(d.start.key), d.start.key.PasswordKey() },
+		KeyFile: func() (state.DerivedCA, []string) { return deriveCA(d.start.key), d.start.key.PasswordKeys() },
 	})
 	m.leaderLoops.notifying = append(m.leaderLoops.notifying, notifications.Run, source.Run)
 	w.followLeader(notifications)

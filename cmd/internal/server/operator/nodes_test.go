@@ -77,7 +77,7 @@ func TestSecretsAreNotRotatedWhileReplicationIsStopped(t *testing.T) {
 	if err := nodes.SetReplication(t.Context(), true, api.ReplicationRequest{Node: "c"}); err != nil {
 		t.Fatal(err)
 	}
-	cfg.KeyFile = func() (state.DerivedCA, string) { return state.DerivedCA{}, "" }
+	cfg.KeyFile = func() (state.DerivedCA, []string) { return state.DerivedCA{}, nil }
 	_, err := New(cfg).Secrets.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"})
 	if api.HTTPStatus(err) != http.StatusConflict || !strings.Contains(err.Error(), `ramctrl nodes replication start c starts it again`) {
 		t.Errorf("RotateSecrets = %v, want status 409 and the command that starts replication", err)

@@ -20,7 +20,7 @@ import (
 type SecretService struct {
 	store      statestore.Store
 	leader     Observer
-	keyFile    func() (ca state.DerivedCA, passwordKey string)
+	keyFile    func() (ca state.DerivedCA, passwordKeys []string)
 	operations *OperationService
 }
 
@@ -36,11 +36,11 @@ func (s *SecretService) RotateSecrets(ctx context.Context, r api.RotateSecretsRe
 			"receive the new tokens and passwords: retry when ramctrl nodes no longer lists it",
 			strings.Join(leaving, ", "))
 	}
-	derivedCA, passwordKey := s.keyFile()
+	derivedCA, passwordKeys := s.keyFile()
 	next, err := secrets.WithPasswordKeys(rec, s.leader.Observed(), state.Secrets{
 		AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(),
 		Replication: peer.NewSecret(), CA: derivedCA,
-	}, passwordKey)
+	}, passwordKeys)
 	if err != nil {
 		return api.RotationStarted{}, conflict(err)
 	}

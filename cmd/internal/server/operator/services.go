@@ -33,8 +33,9 @@ type Config struct {
 	Push func(node string, a state.Assignment)
 	// PushPause sends the pause state to all agents and waits for their acknowledgement.
 	PushPause func(ctx context.Context)
-	// KeyFile returns the CA and the password key of this host's cluster key file, or zero values if it has none.
-	KeyFile func() (ca state.DerivedCA, passwordKey string)
+	// KeyFile returns the CA and the password keys of this host's cluster key file, or zero values if it has none. The
+	// last key is the current one.
+	KeyFile func() (ca state.DerivedCA, passwordKeys []string)
 }
 
 // Services handle requests for the duration of one cluster membership. They are safe for concurrent use.
