@@ -2,13 +2,14 @@ package take
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -36,18 +37,19 @@ type copier struct {
 	progress *progress
 	changes  changes // nil without Options.Summaries
 	damage   damage
+	// shrunk has the OIDs of the databases in which a file has vanished since the listing.
+	shrunk map[uint32]bool
 	result
 }
 
 // copy puts the server into backup mode, stores its files and WAL, and ends backup mode.
 func (o Options) copy(ctx context.Context, w *blocks.Writer, src *source) (result, error) {
-	c := &copier{Options: o, writer: w, source: src, result: result{sizes: map[uint32]int64{}}}
+	c := &copier{Options: o, writer: w, source: src, shrunk: map[uint32]bool{}, result: result{sizes: map[uint32]int64{}}}
 	err := c.run(ctx)
 	return c.result, err
 }
 
 func (c *copier) run(ctx context.Context) (err error) {
-	before := c.readLayout()
 	if c.start, err = c.source.start(ctx, "ram "+c.ID); err != nil {
 		return err
 	}
@@ -78,11 +80,10 @@ func (c *copier) run(ctx context.Context) (err error) {
 	if err := c.checkPages(); err != nil {
 		return err
 	}
-	after := c.readLayout()
 	if err := wal.finish(ctx); err != nil {
 		return err
 	}
-	if doubt := cmp.Or(after.doubtSince(before), wal.doubt()); doubt != "" && c.Doubt != nil {
+	if doubt := wal.doubt(); doubt != "" && c.Doubt != nil {
 		if err := c.Doubt(doubt); err != nil {
 			return err
 		}
@@ -248,7 +249,7 @@ func (c *copier) mapTasks(ctx context.Context, inOrder <-chan *task) error {
 			} else {
 				file.parts = append(file.parts, p.parts...)
 			}
-			if !p.isLast() || file.vanished {
+			if !p.isLast() {
 				continue
 			}
 			if err := c.mapFile(file); err != nil {
@@ -262,6 +263,12 @@ func (c *copier) mapTasks(ctx context.Context, inOrder <-chan *task) error {
 func (c *copier) mapFile(file piece) error {
 	if file.kind == directory {
 		return c.writer.AddDir(file.path)
+	}
+	if file.vanished {
+		if database, err := strconv.ParseUint(path.Base(path.Dir(file.path)), 10, 32); err == nil {
+			c.shrunk[uint32(database)] = true
+		}
+		return nil
 	}
 	oid := uint32(0)
 	if rest, found := strings.CutPrefix(file.path, tablespacesDir+"/"); found {

@@ -209,6 +209,12 @@ func (w *walCopier) findCopies(name string) error {
 
 // doubt describes a record in the stored WAL that recovery may repeat with another result. It returns "" if there is none.
 func (w *walCopier) doubt() string {
+	if oid := w.copies.NewTablespace(); oid != 0 {
+		return fmt.Sprintf("tablespace %d was created during the backup, which only a new cluster can restore", oid)
+	}
+	for database := range w.shrunk {
+		w.copies.AddRemoval(database)
+	}
 	copied, found := w.copies.Outdated()
 	if !found {
 		return ""
@@ -218,7 +224,7 @@ func (w *walCopier) doubt() string {
 			"files", copied.Database)
 	}
 	return fmt.Sprintf("the database with OID %d was copied as files during the backup, and its template with OID %d was then "+
-		"changed; the restored copy may have those changes", copied.Database, copied.Source)
+		"changed or dropped; the restored copy may have the wrong data", copied.Database, copied.Source)
 }
 
 // storeSegment stores a segment, which it reads through content.

@@ -21,6 +21,8 @@ type CopyFinder struct {
 	// bySource has the latest copy of each directory.
 	bySource map[databaseDir]DatabaseCopy
 	outdated DatabaseCopy
+	// tablespace is the OID of a tablespace that was created, or zero.
+	tablespace uint32
 }
 
 // NewCopyFinder returns a CopyFinder that ignores the records before a position.
@@ -41,6 +43,10 @@ func (f *CopyFinder) Outdated() (_ DatabaseCopy, ok bool) {
 	return f.outdated, f.outdated != DatabaseCopy{}
 }
 
+// NewTablespace returns the OID of a tablespace that the segments so far create, or zero. Recovery creates it at the same
+// location, which a copy of the server on the same host cannot use.
+func (f *CopyFinder) NewTablespace() uint32 { return f.tablespace }
+
 // See xlogrecord.h and pg_control.h in PostgreSQL's source.
 const (
 	recordFlags = 0x0F // XLR_INFO_MASK
@@ -57,10 +63,15 @@ func (f *CopyFinder) add(rec record) {
 	switch {
 	case manager == resourceManagerDatabase && operation == databaseCreate:
 		f.addCopy(mainData(prefix))
+	case rec.effect == createsTablespace:
+		data := words(mainData(prefix))
+		f.tablespace = data.next()
 	case len(f.bySource) == 0:
 		// Most WAL has no copy, and needs no further parsing.
 	case manager == resourceManagerDatabase:
-		f.addRemoval(mainData(prefix))
+		// The record removes the directories of a database, or creates an empty one.
+		data := words(mainData(prefix))
+		f.AddRemoval(data.next())
 	case manager == resourceManagerXLOG && operation == hintImage:
 		// A query has set hint bits, which hold for the copy too.
 	default:
@@ -85,9 +96,9 @@ func (f *CopyFinder) addCopy(data words) {
 	}
 }
 
-// addRemoval processes the data of a record that removes the directories of a database, or creates an empty one.
-func (f *CopyFinder) addRemoval(data words) {
-	database := data.next()
+// AddRemoval notes that files of the database with an OID were removed after the segments so far. The record of a removal
+// follows it, and so may be beyond the end of a backup.
+func (f *CopyFinder) AddRemoval(database uint32) {
 	for _, copied := range f.bySource {
 		if copied.Source == database {
 			f.outdated = copied

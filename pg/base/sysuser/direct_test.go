@@ -14,7 +14,6 @@ import (
 // direct lists the functions that may access files without a User, each with the reason why that is safe.
 var direct = map[string]string{
 	"pg/backup/wal/fetcher.go createTemp":                "within User.At",
-	"pg/backup/take/layout.go readLayout":                "within User.Do",
 	"pg/backup/take/list.go":                             "within User.Do",
 	"pg/backup/wal/client.go writeFile":                  "runs as the user",
 	"pg/backup/wal/sender.go fetch":                      "within User.At",

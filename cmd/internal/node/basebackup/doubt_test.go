@@ -2,6 +2,7 @@ package basebackup_test
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -98,6 +99,48 @@ func TestABackupIsRepeatedIfTheTemplateOfACopiedDatabaseChanges(t *testing.T) {
 		}
 		if repeats := strings.Count(log.String(), "repeating"); repeats != c.wantRepeats || got.Warning != "" {
 			t.Errorf("%s: %d attempts were repeated, want %d; the warning is %q", c.rule, repeats, c.wantRepeats, got.Warning)
+		}
+	}
+}
+
+func TestWhichChangesOfDirectoriesRepeatABackup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	f := newFixtureWith(t, pgtest.Major(t), "autovacuum = off")
+	createTablespace := func(name string) string {
+		location := filepath.Join(filepath.Dir(f.primary.DataDir()), name)
+		if err := f.primary.SystemUser().MakeDir(location); err != nil {
+			t.Fatal(err)
+		}
+		return "CREATE TABLESPACE " + name + " LOCATION '" + location + "'"
+	}
+	f.exec(t, createTablespace("space"), "CREATE DATABASE moved", "CREATE DATABASE unrelated")
+	// A table that the database once had in the tablespace leaves such a directory.
+	used, _ := filepath.Glob(filepath.Join(f.primary.DataDir(), "pg_tblspc", "*", "PG_*"))
+	oid := f.primary.SQL(t, "SELECT oid::text FROM pg_database WHERE datname = 'moved'")
+	if err := f.primary.SystemUser().MakeDir(filepath.Join(used[0], oid)); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		statements  []string
+		wantRepeats int
+	}{
+		{[]string{"ALTER DATABASE moved SET TABLESPACE space"}, 1},
+		{[]string{createTablespace("brief"), "DROP TABLESPACE brief"}, 1},
+		{[]string{"CREATE DATABASE another TEMPLATE template0", "DROP DATABASE unrelated"}, 0},
+	} {
+		var log strings.Builder
+		act := sync.OnceFunc(func() { f.exec(t, c.statements...) })
+		r := f.request(t, f.primary)
+		r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
+		r.Options.Progress = func(pg.Bytes, pg.Bytes) { act() }
+		got, err := r.Take(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if repeats := strings.Count(log.String(), "repeating"); repeats != c.wantRepeats || got.Warning != "" {
+			t.Errorf("%q: %d attempts were repeated, want %d; the warning is %q", c.statements, repeats, c.wantRepeats, got.Warning)
 		}
 	}
 }
