@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -182,4 +183,29 @@ func checkRecordsDamage(t *testing.T, command ...string) {
 			awaitHealth(c)
 		})
 	}
+}
+
+func TestABackupFromBeforeTheArchiveIsNoDamage(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	_, url := cluster.EmptyRepository(t)
+	withoutArchive := cluster.OneNode
+	withoutArchive.Cluster += cluster.RepositoryAt(url) +
+		fmt.Sprintf("backup \"nightly\" {\n  repository = \"main\"\n  schedule = %q\n}\n", cluster.Never)
+	c := cluster.NewHealthy(t, withoutArchive)
+	first := c.BackUp()
+	// The server would archive the segments that it still has.
+	c.Until("the WAL of the backup is removed", func() bool {
+		c.Exec("a", "SELECT pg_logical_emit_message(false, '', 'x')")
+		c.Exec("a", "SELECT pg_switch_wal()")
+		c.Exec("a", "CHECKPOINT")
+		const query = "SELECT (min(name) = pg_walfile_name(pg_current_wal_lsn()))::text FROM pg_ls_waldir() WHERE length(name) = 24"
+		return c.Query("a", query)[0] == "true"
+	})
+	c.Apply(cluster.OneNode.WithBackups(cluster.RepositoryAt(url)).String())
+	c.ArchiveWAL()
+	awaitBackupCount(c, 2)
+	awaitHealth(c)
+	c.CtlOK("backup", "verify", first, "--all")
+	cluster.CheckContains(t, c.CtlOK("backup", "list"), "only the end of backup "+first)
 }
