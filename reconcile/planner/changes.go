@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -144,13 +145,44 @@ func forces(a Attribute, action Action, before, after *spec.Cluster, obs state.O
 	case !isParameter, wasManaged && isManaged:
 		// ramd sets a managed parameter itself, so the spec's value does not reach the server.
 		return ""
-	case pgconf.NeedsRestart(name, after.Postgres.Version) && !pgconf.ChangesOnlyPgraft(name, a.Old, a.New):
+	case !pgconf.NeedsRestart(name, after.Postgres.Version) && !isLibraryStartSetting(obs, name):
+		return "reload"
+	case keepsValue(strings.ToLower(name), before, after):
+		return "reload"
+	case pgconf.ChangesOnlyPgraft(name, a.Old, a.New):
 		// The library pgraft is never loaded, so adding or removing only that library needs no restart.
-		return "restart"
-	case isLibraryStartSetting(obs, name):
-		return "restart"
+		return "reload"
 	}
-	return "reload"
+	return "restart"
+}
+
+// keepsValue reports whether a setting keeps its value on every server, although its attribute has changed. The
+// attribute can repeat a default, for example, or have another spelling.
+func keepsValue(name string, before, after *spec.Cluster) bool {
+	major := after.Postgres.Version
+	for _, n := range after.Nodes {
+		was, existed := before.Node(n.Name)
+		if !existed || !n.HasData() {
+			continue
+		}
+		from, to := pgconf.SettingsFor(before, was), pgconf.SettingsFor(after, n)
+		if _, wasSet := from[name]; !wasSet && isDefault(name, to[name], major) {
+			continue
+		}
+		if slices.Contains(pgconf.ChangedSettings(from, to, major), name) {
+			return false
+		}
+	}
+	return true
+}
+
+// isDefault is like pgconf.IsStartDefault, but includes the HotStandbyMinimums.
+func isDefault(name, value string, major int) bool {
+	if !slices.Contains(pgconf.HotStandbyMinimums, name) {
+		return pgconf.IsStartDefault(name, value, major)
+	}
+	n, isValid := pgconf.ParseMinimum(name, value, major)
+	return isValid && n == pg.DefaultStandbyMinimum(major).Of(name)
 }
 
 // isLibraryStartSetting reports whether a library on one of the servers defines a setting that needs a restart. One

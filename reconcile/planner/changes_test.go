@@ -47,6 +47,12 @@ func TestChangesShowTheirDisruption(t *testing.T) {
 		{"a restart in any spelling", "a b", "a b; Max_Connections=50", "~+ postgres parameters.Max_Connections:  -> 50 # restart"},
 		{"back to the default", "a b; max_connections=50", "a b", "~- postgres parameters.max_connections: 50 ->  # restart"},
 		{"a value that ramd sets anyway", "a b", "a b; wal_log_hints=true", "~+ postgres parameters.wal_log_hints:  -> true"},
+		{"a repeated default", "a b", "a b; huge_pages=try", "~+ postgres parameters.huge_pages:  -> try # reload"},
+		{"a repeated default of a limit", "a b", "a b; max_connections=100", "~+ postgres parameters.max_connections:  -> 100 # reload"},
+		{
+			"another spelling", "a b; shared_buffers=1GB", "a b; shared_buffers=1024MB",
+			"~~ postgres parameters.shared_buffers: 1GB -> 1024MB # reload",
+		},
 		{"one node", "a b", "a(shared_buffers=1GB) b", "~+ node a parameters.shared_buffers:  -> 1GB # restart"},
 		{"the port", "a b", "a b(port=6000)", "~~ node b ports.postgres: 5432 -> 6000 # restart"},
 		{"a line of pg_hba.conf", "a b", "a b; hba host all all 10.0.0.0/8 md5", "~+ postgres hba[0]:  -> host all all 10.0.0.0/8 md5 # reload"},
