@@ -17,6 +17,11 @@ func NextSurvey(rec *state.Record, obs state.Observed) *state.RecordSurvey {
 		if !reported || !rec.IsCurrentSurvey(r.Name, found) {
 			continue
 		}
+		// A job can begin before the primary's copy of the cluster state shows it. The survey then takes the objects that
+		// the job deletes for lost ones.
+		if isBeingPruned(rec, r.Name) {
+			continue
+		}
 		known := rec.Surveys[r.Name]
 		if !slices.Equal(found.Damage, known.Damage) || found.NeedsBackup != known.NeedsBackup {
 			return &state.RecordSurvey{Repository: r.Name, Survey: found}
@@ -27,6 +32,12 @@ func NextSurvey(rec *state.Record, obs state.Observed) *state.RecordSurvey {
 		}
 	}
 	return nil
+}
+
+func isBeingPruned(rec *state.Record, repository string) bool {
+	return slices.ContainsFunc(rec.ActiveJobs(), func(o state.Operation) bool {
+		return o.Job.Kind == state.JobPrune && o.Job.Repository == repository
+	})
 }
 
 // DamageOf returns the known damage in a repository.

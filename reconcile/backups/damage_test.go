@@ -102,6 +102,26 @@ func TestDamageOutlastsStaleReportsAndCausesOneBackup(t *testing.T) {
 	}
 }
 
+// The primary's copy of the cluster state may lag, so it can survey a repository during a deletion.
+func TestASurveyDuringADeletionIsNotRecorded(t *testing.T) {
+	d := newDamagedRepository(t)
+	d.do(state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobPrune, Repository: "main", Node: "b"}}})
+	d.actual = state.Survey{Damage: lostSegment}
+	during := d.survey()
+	d.lead(during)
+	d.do(state.Command{EndJob: &state.EndJob{
+		ID: d.job().ID, Outcome: state.OutcomeDone, Result: state.JobResult{Catalog: &state.Catalog{At: d.obs.Now}},
+	}})
+	d.lead(during)
+	if damage := backups.DamageOf(d.rec, "main"); len(damage) > 0 {
+		t.Fatalf("a survey during the deletion has recorded %v", damage)
+	}
+	d.lead(d.survey())
+	if len(backups.DamageOf(d.rec, "main")) == 0 {
+		t.Error("a survey after the deletion has recorded no damage")
+	}
+}
+
 func TestBackupsThatDoNotEndAGapAreLimited(t *testing.T) {
 	d := newDamagedRepository(t)
 	d.hopeless = true
