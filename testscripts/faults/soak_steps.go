@@ -46,6 +46,7 @@ var operatorSteps = []soakStep{
 	{"backup", 5, "", (*soak).backUp},
 	{"backup-burst", 1, "", (*soak).backUpRepeatedly},
 	{"verify", 3, "", func(s *soak, _ string, _ uint64) { s.operate("backup", "verify") }},
+	{"backup-while-verifying", 2, "", (*soak).backUpWhileVerifying},
 	{"prune", 1, "", (*soak).prune},
 	{"restore", 6, "", (*soak).restore},
 	{"rebuild", 1, "", (*soak).rebuild},
@@ -200,6 +201,33 @@ func (s *soak) backUpRepeatedly(string, uint64) {
 		s.report("restore", fmt.Errorf("backups on request have displaced the oldest one, %s; %v remain", before[0], stored))
 	}
 	s.round.restoresEarliest = true
+}
+
+// backUpWhileVerifying starts a verification, and takes a backup without waiting for it. ram must not reject that backup,
+// and both jobs must succeed unless the round is disturbed.
+func (s *soak) backUpWhileVerifying(string, uint64) {
+	began := time.Now()
+	if !s.operate("backup", "verify", "--detach") || !s.operate("backup", "create") || s.round.disturbed {
+		return
+	}
+	var verification state.Operation
+	s.await("the verification has ended", func() error {
+		started := s.operationsAfter(state.OperationKind(state.JobVerify), began)
+		if len(started) == 0 {
+			return errors.New("it is not listed")
+		}
+		if verification = started[0]; verification.InProgress() {
+			return errors.New(verification.Summary)
+		}
+		return nil
+	})
+	for _, backup := range s.operationsAfter(state.OperationKind(state.JobBackup), began) {
+		s.logf("  the backup began before the verification ended: %t", backup.Started.Before(verification.Finished))
+	}
+	if verification.Outcome != state.OutcomeDone {
+		s.report("commands", fmt.Errorf("%s, beside a backup: %s: %s", verification.Summary, verification.Outcome,
+			verification.Message))
+	}
 }
 
 // prune deletes a backup. ram may reject that, for example if the backup is needed to reverse a restore.
