@@ -17,6 +17,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/soaksql"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
@@ -173,10 +174,8 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 
 // createApplication creates the roles and the tables of the clients.
 const createApplication = `CREATE ROLE admin SUPERUSER LOGIN PASSWORD 'secret'; CREATE ROLE app LOGIN PASSWORD 'secret';
-	CREATE SCHEMA work; CREATE TABLE ledger (number bigint PRIMARY KEY); GRANT ALL ON ledger TO app;
-	CREATE TABLE work.events (n int); ` + createCache + createConstant + createStock + createDamageable
-
-const createCache = "CREATE UNLOGGED TABLE work.cache (n serial, value text); "
+	CREATE TABLE ledger (number bigint PRIMARY KEY); ` + soaksql.Create + "GRANT ALL ON ledger, stock TO app; " +
+	createConstant + createDamageable
 
 func (s *soak) backupKey() string { return s.clientFile("backup.key") }
 
@@ -204,7 +203,7 @@ func (s *soak) play(steps soakRound) {
 	s.round.backups = s.storedBackups()
 	s.beginPlanned()
 	s.startWriting()
-	s.refillStock()
+	s.query(soaksql.RefillStock())
 	s.round.stock = s.startStockClients()
 	finishLoad := s.startLoad()
 	for _, step := range steps {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/soaksql"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
@@ -179,7 +180,7 @@ func (s *soak) discardManualWrites(now status.Status) {
 // are still dirty. In half of the steps, it completes a checkpoint before it is deposed.
 func (s *soak) cutOffNewPrimary(_ string, pick uint64) {
 	s.beginAccident()
-	s.refillStock()
+	s.query(soaksql.RefillStock())
 	s.ctlFor(s.Timeout(), "switchover", "--auto-approve")
 	primary := s.find(ofPrimary, pick)
 	s.round.suspect = primary

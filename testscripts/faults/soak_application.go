@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/ramhq/ram/pg/pgtest/soaksql"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
@@ -21,12 +22,8 @@ var applicationSteps = []soakStep{
 	{"subscriptions", 2, "", (*soak).addSubscriptions},
 	{"ddl", 2, "", (*soak).changeTables},
 	{"hot-table", 2, "", (*soak).readHotTable},
-	{"large-record", 1, "", func(s *soak, _ string, pick uint64) {
-		s.tryOnPrimary(fmt.Sprintf("SELECT pg_logical_emit_message(false, 'soak', repeat('x', %d))", (1+pick%12)<<20))
-	}},
-	{"unlogged", 1, "", func(s *soak, _ string, _ uint64) {
-		s.tryOnPrimary("TRUNCATE work.cache; INSERT INTO work.cache (value) SELECT generate_series(1, 1000)")
-	}},
+	{"large-record", 1, "", func(s *soak, _ string, pick uint64) { s.tryOnPrimary(soaksql.LargeRecord(pick)) }},
+	{"unlogged", 1, "", func(s *soak, _ string, _ uint64) { s.tryOnPrimary(soaksql.RefillCache) }},
 	{"wal-burst", 1, "", func(s *soak, _ string, pick uint64) { s.switchWAL(int(8 + pick%80)) }},
 	{"consumer-away", 2, "", func(s *soak, _ string, _ uint64) {
 		s.stopConsumer()
@@ -66,10 +63,9 @@ func (s *soak) beginLongTransaction(_ string, pick uint64) {
 	conn, err := pgx.ConnectConfig(ctx, s.Superuser())
 	if err == nil {
 		s.repairs = append(s.repairs, func() { closeNow(conn.PgConn()) })
-		s.round.overflowed = s.round.overflowed || pick%200 >= 64
-		_, err = conn.Exec(ctx, fmt.Sprintf(`BEGIN; DO $$ BEGIN FOR i IN 0..%d LOOP
-			BEGIN INSERT INTO work.events VALUES (i); EXCEPTION WHEN unique_violation THEN END;
-		END LOOP; END $$`, pick%200))
+		begin, overflows := soaksql.BeginLongTransaction(pick)
+		s.round.overflowed = s.round.overflowed || overflows
+		_, err = conn.Exec(ctx, begin)
 	}
 	if err != nil {
 		s.T().Logf("no long transaction: %v", err)
@@ -79,13 +75,13 @@ func (s *soak) beginLongTransaction(_ string, pick uint64) {
 
 // prepareTransaction prepares a transaction that has written to a table of its own, or has altered it.
 func (s *soak) prepareTransaction(_ string, pick uint64) {
-	table := fmt.Sprintf("work.prepared_%d", pick%4)
-	if s.query("SELECT count(*) FROM pg_prepared_xacts WHERE gid = '"+table+"'") != "0" {
+	gid, statements := soaksql.PrepareTransaction(pick)
+	if s.query("SELECT count(*) FROM pg_prepared_xacts WHERE gid = '"+gid+"'") != "0" {
 		return
 	}
-	s.tryOnPrimary("CREATE TABLE IF NOT EXISTS " + table + " (n serial PRIMARY KEY)")
-	statement := oneOf(pick>>8, "INSERT INTO %s DEFAULT VALUES", "ALTER TABLE %s ALTER n SET NOT NULL")
-	s.tryOnPrimary(fmt.Sprintf("BEGIN; "+statement+"; PREPARE TRANSACTION '%[1]s'", table))
+	for _, statement := range statements {
+		s.tryOnPrimary(statement)
+	}
 }
 
 // endPreparedTransactions commits all prepared transactions, including those that a restore has brought back.
@@ -103,15 +99,9 @@ func (s *soak) endPreparedTransactions() {
 	})
 }
 
-// addSubscriptions raises the number of subscriptions to between 1 and 20. They have a position, but are disabled;
-// see subscribe for one with a publisher.
+// addSubscriptions adds disabled subscriptions; see subscribe for one with a publisher.
 func (s *soak) addSubscriptions(_ string, pick uint64) {
-	s.tryOnPrimary(fmt.Sprintf(`DO $$ BEGIN FOR i IN (SELECT count(*) FROM pg_subscription
-		WHERE subname <> 'feed')..%d LOOP
-		EXECUTE format('CREATE SUBSCRIPTION feed_%%s CONNECTION ''host=publisher.invalid'' PUBLICATION feed
-			WITH (connect = false, slot_name = NONE, synchronous_commit = on)', i);
-	END LOOP; END $$;
-	SELECT pg_replication_origin_advance('pg_' || oid, '0/1000') FROM pg_subscription WHERE subname <> 'feed'`, pick%20))
+	s.tryOnPrimary(soaksql.AddSubscriptions(pick))
 }
 
 // dropSubscriptions drops the subscriptions whose names match a LIKE pattern. It leaves their slots on the publisher.
@@ -134,17 +124,11 @@ func (s *soak) createTablespace() {
 
 // changeTables creates, fills, rewrites, truncates or drops up to 20 tables, and may move them between tablespaces.
 func (s *soak) changeTables(_ string, pick uint64) {
-	change := oneOf(pick,
-		"INSERT INTO %1$s SELECT generate_series(1, 200) ON CONFLICT DO NOTHING",
-		"ALTER TABLE %1$s ALTER n TYPE numeric; ALTER TABLE %1$s ALTER n TYPE int",
-		"TRUNCATE %1$s",
-		"DROP TABLE %1$s")
+	tablespace := ""
 	if s.layout.has("tablespace") {
-		change = "ALTER TABLE %1$s SET TABLESPACE " + oneOf(pick>>16, "fast", "pg_default") + "; " + change
+		tablespace = "fast"
 	}
-	s.tryOnPrimary(fmt.Sprintf(`DO $$ BEGIN FOR i IN 0..%d LOOP
-		EXECUTE format('CREATE TABLE IF NOT EXISTS %%1$s (n int PRIMARY KEY); %s', 'work.table_' || i);
-	END LOOP; END $$`, pick>>8%20, change))
+	s.tryOnPrimary(soaksql.ChangeTables(pick, tablespace))
 }
 
 // repairCache follows the advice in the status, if a defect of PostgreSQL has broken the unlogged sequence in a promotion.
@@ -156,7 +140,7 @@ func (s *soak) repairCache(now status.Status) {
 	const broken = "XX" // the class of internal errors
 	_, err := queryValue(s.Superuser(), queryTimeout, "SELECT nextval('work.cache_n_seq')")
 	if failure, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(failure.Code, broken) {
-		_, err = queryValue(s.Superuser(), queryTimeout, "DROP TABLE work.cache; "+createCache)
+		_, err = queryValue(s.Superuser(), queryTimeout, "DROP TABLE work.cache; "+soaksql.CreateCache)
 		s.logf("  recreating the unlogged table after %v: %v", failure, err)
 	}
 }

@@ -2,7 +2,6 @@ package faults
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
@@ -10,19 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/pgtest/soaksql"
 )
-
-// createStock creates the table of the stockClients. Its heap has many pages, which a checkpoint writes before the index.
-const createStock = "CREATE TABLE stock (id int PRIMARY KEY) WITH (fillfactor = 10); GRANT ALL ON stock TO app; "
-
-// stockRows is the number of rows after refillStock.
-const stockRows = 10000
-
-// refillStock replaces the rows of the table stock. Its pages are then dirty on every node, and a query can set their
-// hint bits and mark their dead index entries without a WAL record.
-func (s *soak) refillStock() {
-	s.query(fmt.Sprintf("TRUNCATE stock; INSERT INTO stock SELECT generate_series(1, %d)", stockRows))
-}
 
 // stockClients are one client on the host of each data node, which uses only that node, even if it is cut off. Each
 // reads the table stock through its index. If its server accepts writes, it also deletes rows in transactions that stay
@@ -70,15 +58,14 @@ const commitTimeout = 300 * time.Millisecond
 
 // work reads the table, and may then delete rows. It reports whether the connection can be reused.
 func (c *stockClients) work(ctx context.Context, client *session, conn *pgconn.PgConn) (reusable bool) {
-	if read := client.do(conn, indexScan+"SELECT count(*) FROM stock WHERE id > 0"); !read.reusable {
+	if read := client.do(conn, indexScan+soaksql.ReadStock); !read.reusable {
 		return false
 	}
 	standby := client.do(conn, "SELECT pg_is_in_recovery()")
 	if standby.value != "f" || time.Now().UnixNano() < c.resumes.Load() {
 		return standby.reusable
 	}
-	first := rand.IntN(stockRows)
-	deleted := client.do(conn, fmt.Sprintf("BEGIN; DELETE FROM stock WHERE id BETWEEN %d AND %d", first, first+9))
+	deleted := client.do(conn, "BEGIN; "+soaksql.DeleteStock(rand.Uint64()))
 	if !deleted.reusable {
 		return false
 	}

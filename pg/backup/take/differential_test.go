@@ -25,6 +25,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/blocks"
+	"github.com/ramhq/ram/pg/pgtest/soaksql"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
@@ -64,10 +65,15 @@ type trial struct {
 	backups          int
 }
 
+// preparedTransactions is a setting of the primary that every recovery needs too.
+const preparedTransactions = "max_prepared_transactions=1"
+
 func newTrial(t *testing.T, bin string, major int) *trial {
 	// Few buffers make the servers write pages while they are read. With few connections, a session may still extend a table
 	// by several pages at once.
-	tr := &trial{major: major, settings: []string{"wal_keep_size=4GB", "autovacuum=off", "shared_buffers=12MB", "max_connections=20"}}
+	tr := &trial{major: major, settings: []string{
+		"wal_keep_size=4GB", "autovacuum=off", "shared_buffers=12MB", "max_connections=20", preparedTransactions,
+	}}
 	if major >= pg.WALSummaryMajor {
 		tr.settings = append(tr.settings, "summarize_wal=on")
 	}
@@ -84,6 +90,9 @@ func newTrial(t *testing.T, bin string, major int) *trial {
 		"CREATE UNLOGGED TABLE unlogged (id int PRIMARY KEY)",
 		"CREATE UNLOGGED TABLE unlogged_elsewhere TABLESPACE elsewhere AS SELECT 1 AS id",
 		"SELECT pg_create_physical_replication_slot('unused')",
+		soaksql.Create, soaksql.RefillStock(), soaksql.AddSubscriptions(2),
+		// The launcher of logical replication would otherwise set these hint bits at any time.
+		"SELECT count(*) FROM pg_subscription",
 	)
 	tr.standby = startStandby(t, tr.primary, append(tr.settings, "hot_standby_feedback=off")...)
 	tr.repository, _ = newRepository(t, "lz4", false)
@@ -282,7 +291,7 @@ func (s *server) walk(t *testing.T, visit func(name string, isDir bool, content 
 }
 
 // compareBusy takes a full and an incremental backup of a server under load. Further relations vanish, shrink
-// and grow between the listing and the reading.
+// and grow between the listing and the reading. Two transactions stay open throughout the full backup.
 func (tr *trial) compareBusy(t *testing.T, s *server) {
 	stop := tr.startWorkload(t)
 	defer stop()
@@ -299,7 +308,13 @@ func (tr *trial) compareBusy(t *testing.T, s *server) {
 		for _, name := range []string{"$dropped", "$truncated", "$vacuumed", "$grown", "$rewritten", "$moved"} {
 			create = append(create, "CREATE TABLE "+name+" AS SELECT g, md5(g::text) FROM generate_series(1, 10000) g")
 		}
-		tr.change(t, named(append(create, "CREATE DATABASE $dropped")...)...)
+		// VACUUM can remove these rows only because no open transaction is older than their deletion.
+		tr.primary.sql(t, named(append(create, "DELETE FROM $vacuumed WHERE g > 1000", "CREATE DATABASE $dropped")...)...)
+		commit := func() {}
+		if !isIncremental {
+			commit = tr.beginTransactions(t)
+		}
+		tr.change(t)
 		o := tr.options(t, s)
 		if isIncremental {
 			o = tr.incremental(t, s, entries[0])
@@ -307,11 +322,12 @@ func (tr *trial) compareBusy(t *testing.T, s *server) {
 		o.Progress = during(func() {
 			tr.change(t, named(
 				"DROP TABLE $dropped", "DROP DATABASE $dropped", "TRUNCATE $truncated",
-				"DELETE FROM $vacuumed WHERE g > 1000", "VACUUM $vacuumed", "INSERT INTO $grown SELECT * FROM $grown",
+				"VACUUM $vacuumed", "INSERT INTO $grown SELECT * FROM $grown",
 				"VACUUM FULL $rewritten", "ALTER TABLE $moved SET TABLESPACE elsewhere", "CREATE TABLE $created AS SELECT 1",
-				"UPDATE large SET id = id WHERE id % 100 = 0")...)
+				"UPDATE large SET id = id WHERE id % 100 = 0", soaksql.RefillStock(), soaksql.LargeRecord(0))...)
 		})
 		entries = append(entries, take(t, o))
+		commit()
 	}
 	reference := s.clone(t, "-X", "fetch")
 	stop()
@@ -323,26 +339,55 @@ func (tr *trial) compareBusy(t *testing.T, s *server) {
 	}
 }
 
-// startWorkload runs transactions and DDL on the primary until stop is called.
-func (tr *trial) startWorkload(t *testing.T) (stop func()) {
-	sessions := [][]string{
-		{`BEGIN; UPDATE accounts SET balance = balance - 1 WHERE id = $; UPDATE accounts SET balance = balance + 1 WHERE id = 1;
-			INSERT INTO ledger (note) VALUES (repeat('$', 50)); COMMIT`},
-		{
+// beginTransactions begins the soak's long transaction and its prepared transaction on the primary.
+func (tr *trial) beginTransactions(t *testing.T) (commit func()) {
+	gid, statements := soaksql.PrepareTransaction(0)
+	tr.primary.sql(t, statements...)
+	begin, _ := soaksql.BeginLongTransaction(100)
+	conn := tr.primary.connect(t)
+	_, err := conn.Exec(t.Context(), begin)
+	must(t, err)
+	return func() {
+		_, err := conn.Exec(t.Context(), "COMMIT")
+		must(t, err)
+		tr.primary.sql(t, "COMMIT PREPARED '"+gid+"'")
+	}
+}
+
+// workload has a function for each session, which returns its next statements for a random number.
+var workload = []func(pick uint64) []string{
+	func(pick uint64) []string {
+		return []string{fmt.Sprintf(`BEGIN; UPDATE accounts SET balance = balance - 1 WHERE id = %d;
+			UPDATE accounts SET balance = balance + 1 WHERE id = 1;
+			INSERT INTO ledger (note) VALUES (repeat('%[1]d', 50)); COMMIT`, 1+pick%20000)}
+	},
+	func(pick uint64) []string {
+		return []string{
 			"CREATE TABLE churn AS SELECT generate_series(1, 2000) g", "CREATE INDEX ON churn (g)", "DELETE FROM churn WHERE g > 100",
 			"VACUUM churn", "TRUNCATE churn", "INSERT INTO churn SELECT generate_series(1, 500)", "DROP TABLE churn",
-			"INSERT INTO unlogged VALUES ($) ON CONFLICT DO NOTHING", "UPDATE large SET id = id WHERE ctid = '($,1)'",
+			fmt.Sprintf("INSERT INTO unlogged VALUES (%d) ON CONFLICT DO NOTHING", pick%20000),
+			fmt.Sprintf("UPDATE large SET id = id WHERE ctid = '(%d,1)'", pick%20000),
 			"CREATE TEMPORARY TABLE t AS SELECT 1", "DROP TABLE t", "VACUUM accounts",
-		},
-	}
+		}
+	},
+	func(pick uint64) []string { // the soak's application
+		return []string{
+			soaksql.ChangeTables(pick, "elsewhere"), soaksql.RefillCache, soaksql.DeleteStock(pick),
+			soaksql.ReadStock,
+		}
+	},
+}
+
+// startWorkload runs the sessions of workload on the primary until stop is called.
+func (tr *trial) startWorkload(t *testing.T) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	for _, statements := range sessions {
+	for i, next := range workload {
 		conn := tr.primary.connect(t)
+		random := rand.New(rand.NewPCG(uint64(tr.backups), uint64(i)))
 		running.Go(func() {
 			for ctx.Err() == nil {
-				for _, statement := range statements {
-					statement = strings.ReplaceAll(statement, "$", strconv.Itoa(1+rand.IntN(20000)))
+				for _, statement := range next(random.Uint64()) {
 					if _, err := conn.Exec(context.WithoutCancel(ctx), statement); err != nil {
 						t.Errorf("%s: %v", statement, err)
 						return
@@ -386,7 +431,8 @@ func (tr *trial) checkConsistency(t *testing.T, e backup.Entry) (difference stri
 	defer os.RemoveAll(s.data())
 	stored := s.pageLSNs(t)
 	s.signalRecovery(t)
-	s.start(t, "restore_command=false", "recovery_target=immediate", "recovery_target_action=promote", "primary_conninfo=")
+	s.start(t, "restore_command=false", "recovery_target=immediate", "recovery_target_action=promote", "primary_conninfo=",
+		preparedTransactions)
 	defer s.kill()
 	waitFor(t, "the end of recovery", func() bool { return s.sql(t, "SELECT pg_is_in_recovery()") == "f" })
 	end, err := pg.ParseLSN(s.sql(t, "SELECT pg_last_wal_replay_lsn()"))
@@ -419,7 +465,7 @@ func (tr *trial) compareRecovered(t *testing.T, reference *server, entries ...ba
 		defer os.RemoveAll(s.data())
 		s.signalRecovery(t)
 		s.start(t, "restore_command=cp "+filepath.Join(tr.primary.data(), walDir)+"/%f %p", "recovery_target_name="+point,
-			"recovery_target_action=pause")
+			"recovery_target_action=pause", preparedTransactions)
 		defer s.kill()
 		waitFor(t, "the recovery target", func() bool { return s.sql(t, "SELECT pg_is_wal_replay_paused()") == "t" })
 		s.sql(t, "CHECKPOINT") // writes all pages
@@ -440,9 +486,9 @@ func (tr *trial) compareRecovered(t *testing.T, reference *server, entries ...ba
 // rowsQuery returns a digest of each table that is logged.
 const rowsQuery = `
 SELECT string_agg(relname || ' ' || (xpath('//d/text()', query_to_xml(
-	format('SELECT concat_ws('' '', count(*), sum(hashtext(t::text))) AS d FROM %I t', relname), false, false, '')))[1],
+	format('SELECT concat_ws('' '', count(*), sum(hashtext(t::text))) AS d FROM %s t', oid::regclass), false, false, '')))[1],
 	E'\n' ORDER BY relname)
-FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind = 'r' AND relpersistence = 'p'`
+FROM pg_class WHERE relnamespace::regnamespace::text IN ('public', 'work') AND relkind = 'r' AND relpersistence = 'p'`
 
 // compareAfterLimits makes the changes that WAL summaries record only as limit blocks.
 func (tr *trial) compareAfterLimits(t *testing.T) {
