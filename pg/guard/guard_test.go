@@ -418,3 +418,34 @@ func TestSignalOnAKernelWithoutPidfds(t *testing.T) {
 	})
 	waitDone(t, c)
 }
+
+func TestOnlyBackgroundProcessesAreSuspended(t *testing.T) {
+	w := newTestServer(t)
+	w.spawn(t)
+	conn := w.connect(t)
+	checkpoint := func() {
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+		defer cancel()
+		if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	checkpoint() // the checkpointer has then set its title
+	var checkpointer int
+	row := conn.QueryRow(t.Context(), "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+	if err := row.Scan(&checkpointer); err != nil {
+		t.Fatal(err)
+	}
+	isSuspended := func(pid int) bool {
+		stat, _ := readStat(pid)
+		return stat.state == 'T'
+	}
+
+	resume := SuspendBackground(w.cfg.DataDir)
+	waitFor(t, "the checkpointer to stop", func() bool { return isSuspended(checkpointer) })
+	if isSuspended(Postmaster(w.cfg.DataDir)) || isSuspended(int(conn.PgConn().PID())) {
+		t.Error("the postmaster or a session is suspended")
+	}
+	resume()
+	checkpoint()
+}

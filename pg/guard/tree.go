@@ -119,6 +119,23 @@ func PossibleSessions(postmaster int) []int {
 	return slices.DeleteFunc(childrenByParent(postmaster), func(pid int) bool { return !mayBeSession(titleOf(pid)) })
 }
 
+// SuspendBackground suspends the background processes of the server on a data directory, such as its checkpointer, until
+// resume is called. It does nothing without a server. The postmaster keeps running, so that it can still kill them.
+func SuspendBackground(dataDir string) (resume func()) {
+	var background []int
+	if postmaster := Postmaster(dataDir); postmaster != 0 {
+		background = slices.DeleteFunc(childrenOf(postmaster), func(pid int) bool { return mayBeSession(titleOf(pid)) })
+	}
+	for _, pid := range background {
+		Signal(dataDir, pid, syscall.SIGSTOP)
+	}
+	return func() {
+		for _, pid := range background {
+			Signal(dataDir, pid, syscall.SIGCONT)
+		}
+	}
+}
+
 func mayBeSession(title string) bool {
 	return !strings.HasPrefix(title, "postgres: ") || clientInTitle.MatchString(title)
 }

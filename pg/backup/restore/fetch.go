@@ -50,6 +50,10 @@ type Options struct {
 	Basis string
 	// NoFlush omits the flush of the file systems, which also waits for the writes of all other processes.
 	NoFlush bool
+	// NeedsWriteBack, if not nil, is called after every 32 MB, never concurrently. If it reports true, the work pauses until
+	// the open files have been written to disk in small steps. Blocks that wait for their neighbors otherwise stay in the
+	// page cache.
+	NeedsWriteBack func() bool
 	// Workers determines the number of concurrent downloads, as in backup.Transfers.
 	Workers int
 	// Progress, if not nil, is called with the bytes written so far and the total, every 200 ms and once at the end. It

@@ -9,11 +9,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/blocks"
+	"github.com/ramhq/ram/pg/base/pace"
 )
 
 // Choice is the result of Options.Select for one file.
@@ -176,6 +178,11 @@ type fileFetcher struct {
 
 	batch batch
 	open  []*countedFile // the files of the batch
+
+	// writingBack is held while the workers must pause. It guards the fields below.
+	writingBack  sync.Mutex
+	unchecked    int64 // bytes since the last call of Options.NeedsWriteBack
+	writeBackErr error
 }
 
 func (f *fileFetcher) run(ctx context.Context) error {
@@ -230,6 +237,7 @@ func (f *fileFetcher) flush(ctx context.Context) error {
 	if err := f.from.Read(ctx, requests, f.options.downloads()); err != nil {
 		return err
 	}
+	err = f.writeBackErr // the workers have ended
 	for _, file := range f.open {
 		f.done.Add(file.size - file.written.Load()) // blocks of zeros
 		err = errors.Join(err, file.Close())
@@ -247,6 +255,32 @@ func (f *fileFetcher) advance(ctx context.Context, bytes int64) {
 	intervals := done/paceBytes - (done-bytes)/paceBytes
 	if f.options.Pace != nil && intervals > 0 {
 		_ = f.options.Pace(ctx, int(intervals*paceBytes)) // the readers detect a cancellation themselves
+	}
+	if f.options.NeedsWriteBack != nil && intervals > 0 {
+		f.limitBacklog(ctx, intervals*paceBytes)
+	}
+}
+
+// backlogBytes is the interval between calls of Options.NeedsWriteBack.
+const backlogBytes = 32 << 20
+
+// limitBacklog counts restored bytes, and writes the files of the batch to disk if that is due. Concurrent calls wait for
+// that. flush returns the error.
+func (f *fileFetcher) limitBacklog(ctx context.Context, bytes int64) {
+	f.writingBack.Lock()
+	defer f.writingBack.Unlock()
+	f.unchecked += bytes
+	if f.unchecked < backlogBytes {
+		return
+	}
+	f.unchecked = 0
+	if !f.options.NeedsWriteBack() {
+		return
+	}
+	for _, file := range f.open {
+		if disk, onDisk := file.targetFile.(*diskFile); onDisk && f.writeBackErr == nil {
+			f.writeBackErr = pace.WriteBack(ctx, disk.File, file.size, nil)
+		}
 	}
 }
 

@@ -3,8 +3,10 @@ package restore
 import (
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -113,5 +115,23 @@ func TestTheCheckOfStoredObjectsPacesAllItsReads(t *testing.T) {
 	})
 	if err != nil || total == 0 || paced.Load() != int64(total) {
 		t.Errorf("%d of %d bytes were paced: %v", paced.Load(), total, err)
+	}
+}
+
+func TestAFetchWritesItsBacklogBackOnRequest(t *testing.T) {
+	large := item{name: "base/5/16500", content: strings.Repeat("p", backlogBytes+paceBytes)}
+	r, e, _ := store(t, backup.Config{}, append(sample(), large))
+	o := options(t, r, e)
+	requests := 0
+	o.NeedsWriteBack = func() bool {
+		requests++
+		return true
+	}
+	fetched(t, o)
+	if requests != 1 {
+		t.Errorf("%d requests, want 1", requests)
+	}
+	if content, err := os.ReadFile(filepath.Join(o.Dir, large.name)); string(content) != large.content {
+		t.Errorf("the restored file differs from the backup (error: %v)", err)
 	}
 }

@@ -2,32 +2,39 @@ package datadir
 
 import (
 	"context"
-	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"syscall"
-
-	"golang.org/x/sys/unix"
+	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/pace"
 )
 
 const (
-	// writeBackStep is the part of a file that WriteBack submits at once. Even if every second page is dirty, a disk
-	// with 3,000 requests per second writes it in a sixth of a second.
-	writeBackStep = int64(8 * pg.MB)
 	// smallBacklog is an amount of unwritten data whose flush other programs hardly notice.
 	smallBacklog = 32 * pg.MB
+	// backlogInterval is the interval at which AwaitBacklog measures. A checkpoint writes about smallBacklog in that time.
+	backlogInterval = 25 * time.Millisecond
 )
 
-// WriteBack writes the modified pages of the data directory, its WAL and its tablespaces to disk in small steps. Flush
-// and the kernel's own writeback submit everything at once. If the disk is throttled, the commits of a server on that
-// disk then wait behind those requests, possibly for long enough to cause a failover.
-//
-// WriteBack makes nothing durable; see sync_file_range(2). It may run while the files change, and skips those that it
-// cannot open. It returns an error if a write fails or ctx is done.
-func (s *FileSystems) WriteBack(ctx context.Context) error {
+// AwaitBacklog waits until the host's unwritten data has grown noticeably, but at most for limit. It reports false if ctx
+// is done first.
+func AwaitBacklog(ctx context.Context, limit time.Duration) bool {
+	began := time.Now()
+	least, _ := unwrittenBytes() // always zero if it is unknown
+	return clock.Poll(ctx, backlogInterval, func() bool {
+		unwritten, _ := unwrittenBytes()
+		least = min(least, unwritten)
+		return unwritten-least >= smallBacklog || time.Since(began) >= limit
+	})
+}
+
+// WriteBack applies pace.WriteBack to the files of the data directory, its WAL and its tablespaces, and returns its
+// errors. It may run while the files change, and skips those that it cannot open.
+func (s *FileSystems) WriteBack(ctx context.Context, slow func()) error {
 	unwritten, err := unwrittenBytes()
 	if err == nil && unwritten < smallBacklog {
 		return nil
@@ -36,7 +43,7 @@ func (s *FileSystems) WriteBack(ctx context.Context) error {
 		if err != nil || !entry.Type().IsRegular() {
 			return nil
 		}
-		return writeBackFile(ctx, path)
+		return writeBackFile(ctx, path, slow)
 	}
 	for _, dir := range s.dirs {
 		root := dir.Name() + "/" // it may be a symbolic link
@@ -47,7 +54,7 @@ func (s *FileSystems) WriteBack(ctx context.Context) error {
 	return nil
 }
 
-func writeBackFile(ctx context.Context, path string) error {
+func writeBackFile(ctx context.Context, path string, slow func()) error {
 	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil // the server may have removed it
@@ -57,17 +64,5 @@ func writeBackFile(ctx context.Context, path string) error {
 	if err != nil {
 		return nil
 	}
-	for offset := int64(0); offset < info.Size(); offset += writeBackStep {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		err := unix.SyncFileRange(int(file.Fd()), offset, writeBackStep, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
-		if errors.Is(err, errors.ErrUnsupported) {
-			return nil
-		}
-		if err != nil {
-			return &fs.PathError{Op: "write", Path: path, Err: err}
-		}
-	}
-	return nil
+	return pace.WriteBack(ctx, file, info.Size(), slow)
 }

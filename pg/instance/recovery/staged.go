@@ -10,13 +10,14 @@ import (
 	"math"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/strictjson"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
 )
@@ -135,8 +136,8 @@ func (s Staged) change(ctx context.Context, o StageOptions, f *stageFile, modify
 	return s.save(*f)
 }
 
-// writeBackPause is the time between two passes of withWriteBack. It is far less than the 30 s after which Linux writes
-// a whole file at once (vm.dirty_expire_centisecs).
+// writeBackPause is the longest time between two passes of withWriteBack. It is far less than the 30 s after which Linux
+// writes a whole file at once (vm.dirty_expire_centisecs).
 const writeBackPause = 2 * time.Second
 
 // withWriteBack calls modify, and writes its changes to disk gradually, because the node's own server shares that disk.
@@ -150,8 +151,8 @@ func (s Staged) withWriteBack(ctx context.Context, modify func() error) error {
 	modifying, stop := context.WithCancel(ctx)
 	var background errgroup.Group
 	background.Go(func() error {
-		for clock.Sleep(modifying, writeBackPause) {
-			if err := systems.WriteBack(ctx); err != nil {
+		for datadir.AwaitBacklog(modifying, writeBackPause) {
+			if err := s.catchUp(ctx, systems); err != nil {
 				return err
 			}
 		}
@@ -162,7 +163,16 @@ func (s Staged) withWriteBack(ctx context.Context, modify func() error) error {
 	if err := cmp.Or(err, background.Wait()); err != nil {
 		return err
 	}
-	return systems.WriteBack(ctx)
+	return systems.WriteBack(ctx, nil)
+}
+
+// catchUp writes the changes of the temporary server to disk, and suspends that server if the disk falls behind. A
+// checkpoint without fsync would otherwise move all its buffers to the page cache within seconds. The kernel would then
+// begin its own writeback, and submit them at once.
+func (s Staged) catchUp(ctx context.Context, systems *datadir.FileSystems) error {
+	resume := func() {}
+	defer func() { resume() }()
+	return systems.WriteBack(ctx, sync.OnceFunc(func() { resume = guard.SuspendBackground(s.dir.DataDir()) }))
 }
 
 // IsAhead reports whether the copy has been changed for a later request than the given one.

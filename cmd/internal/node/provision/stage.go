@@ -10,7 +10,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/base/pace"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/private"
@@ -114,8 +116,11 @@ func (t *stagingAttempt) fetch(ctx context.Context, dir string) error {
 	if err := checkSpace(t.entry, t.inst.DataDir(), t.inst.Data.WALDir); err != nil {
 		return err
 	}
-	basis := pr.basis(t.inst, t.assignment)
-	return pitr.FetchBackup(pr.env, t.inst, t.repository, t.entry, t.tablespaces, basis, t.stager.recordFetched)(ctx, dir)
+	o := pitr.FetchOptions(pr.env, t.inst, t.repository, t.entry, t.tablespaces, dir)
+	o.Basis = pr.basis(t.inst, t.assignment)
+	o.Progress = t.stager.recordFetched
+	o.NeedsWriteBack = pace.KernelWritesBackSoon // the node's server shares the disk
+	return restore.Fetch(ctx, o)
 }
 
 // tablespaces implements pitr.TablespaceMapper. A future standby never uses an original location, even a free one,
