@@ -215,16 +215,10 @@ func (w *walCopier) doubt() string {
 	for database := range w.shrunk {
 		w.copies.AddRemoval(database)
 	}
-	copied, found := w.copies.Outdated()
-	if !found {
-		return ""
+	if copies := w.copies.Outdated(); len(copies) > 0 {
+		return fmt.Sprintf("during the backup, %s, so a restore may have the wrong data", copies[0])
 	}
-	if copied.Database == copied.Source {
-		return fmt.Sprintf("the database with OID %d was moved to another tablespace during the backup, which may lack its "+
-			"files", copied.Database)
-	}
-	return fmt.Sprintf("the database with OID %d was copied as files during the backup, and its template with OID %d was then "+
-		"changed or dropped; the restored copy may have the wrong data", copied.Database, copied.Source)
+	return ""
 }
 
 // storeSegment stores a segment, which it reads through content.

@@ -1,14 +1,28 @@
 package wal
 
 import (
+	"cmp"
+	"context"
+	"fmt"
 	"io"
+	"path/filepath"
+	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // DatabaseCopy is a database that was copied as files: by CREATE DATABASE with the strategy FILE_COPY, the only one before
 // version 15, or by ALTER DATABASE SET TABLESPACE. Its fields are OIDs, and are equal for a database that was moved.
 type DatabaseCopy struct{ Database, Source uint32 }
+
+// String describes a copy that CopyFinder.Outdated has returned.
+func (c DatabaseCopy) String() string {
+	if c.Database == c.Source {
+		return fmt.Sprintf("the database with OID %d was moved to another tablespace", c.Database)
+	}
+	return fmt.Sprintf("the database with OID %d was copied as files from a template that was then changed or dropped", c.Database)
+}
 
 // CopyFinder finds a DatabaseCopy whose source has changed afterwards. The WAL has no content for such a copy, so recovery
 // copies the source again. It gets the wrong data if a base backup has read the source after the change. A CopyFinder is not
@@ -18,16 +32,25 @@ type DatabaseCopy struct{ Database, Source uint32 }
 type CopyFinder struct {
 	scanner recordScanner
 	from    pg.LSN
-	// bySource has the latest copy of each directory.
-	bySource map[databaseDir]DatabaseCopy
-	outdated DatabaseCopy
+	// created has the directories that the WAL has created and not removed.
+	created map[databaseDir]*createdDir
+	// sources has the directories that are the source of one in created, or have been.
+	sources map[databaseDir]bool
 	// tablespace is the OID of a tablespace that was created, or zero.
 	tablespace uint32
 }
 
+// createdDir is a directory that recovery creates.
+type createdDir struct {
+	// source is the directory in the base backup from which the content comes, perhaps through other copies. It is zero if
+	// the WAL has all content.
+	source     databaseDir
+	isOutdated bool
+}
+
 // NewCopyFinder returns a CopyFinder that ignores the records before a position.
 func NewCopyFinder(from pg.LSN) *CopyFinder {
-	f := &CopyFinder{from: from, bySource: map[databaseDir]DatabaseCopy{}}
+	f := &CopyFinder{from: from, created: map[databaseDir]*createdDir{}, sources: map[databaseDir]bool{}}
 	f.scanner.visit = f.add
 	return f
 }
@@ -38,9 +61,48 @@ func (f *CopyFinder) Scan(in io.Reader, file string, id pg.SystemID) error {
 	return f.scanner.scan(in, file, id)
 }
 
-// Outdated returns a copy whose source has changed in the segments so far; ok is false if there is none.
-func (f *CopyFinder) Outdated() (_ DatabaseCopy, ok bool) {
-	return f.outdated, f.outdated != DatabaseCopy{}
+// Outdated returns the copies whose source has changed in the segments so far, sorted by OID. It omits those that have been
+// dropped again.
+func (f *CopyFinder) Outdated() (copies []DatabaseCopy) {
+	for dir, c := range f.created {
+		if c.isOutdated {
+			copies = append(copies, DatabaseCopy{Database: dir.database, Source: c.source.database})
+		}
+	}
+	slices.SortFunc(copies, func(a, b DatabaseCopy) int { return cmp.Compare(a.Database, b.Database) })
+	return slices.Compact(copies)
+}
+
+// CheckClone returns an error if a base backup that began at start has an outdated DatabaseCopy, or if its WAL cannot be
+// read. dir is its directory pg_wal, which is read as user.
+func CheckClone(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) error {
+	entries, err := user.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	f := NewCopyFinder(start)
+	// The order of the names is that of the WAL, even if a clone of a standby continues on a later timeline.
+	for _, entry := range entries {
+		if file, err := pg.ParseWALFile(entry.Name()); err != nil || file.Kind != pg.WALSegment {
+			continue
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		segment, err := user.OpenRegular(filepath.Join(dir, entry.Name()))
+		if err != nil {
+			return err
+		}
+		err = f.Scan(segment, entry.Name(), id)
+		segment.Close()
+		if err != nil {
+			return fmt.Errorf("read the WAL of the clone: %w", err)
+		}
+	}
+	if copies := f.Outdated(); len(copies) > 0 {
+		return fmt.Errorf("during the clone, %s; the clone may have the wrong data, and has to be repeated", copies[0])
+	}
+	return nil
 }
 
 // NewTablespace returns the OID of a tablespace that the segments so far create, or zero. Recovery creates it at the same
@@ -51,6 +113,8 @@ func (f *CopyFinder) NewTablespace() uint32 { return f.tablespace }
 const (
 	recordFlags = 0x0F // XLR_INFO_MASK
 	hintImage   = 0xA0 // XLOG_FPI_FOR_HINT
+	// newDirSize is the size of xl_dbase_create_wal_log_rec. The record that drops directories is larger.
+	newDirSize = 8
 )
 
 // add processes the record that the scanner has just read.
@@ -66,42 +130,68 @@ func (f *CopyFinder) add(rec record) {
 	case rec.effect == createsTablespace:
 		data := words(mainData(prefix))
 		f.tablespace = data.next()
-	case len(f.bySource) == 0:
-		// Most WAL has no copy, and needs no further parsing.
-	case manager == resourceManagerDatabase:
-		// The record removes the directories of a database, or creates an empty one.
+	case manager == resourceManagerDatabase && len(mainData(prefix)) == newDirSize:
 		data := words(mainData(prefix))
-		f.AddRemoval(data.next())
+		f.created[databaseDir{database: data.next(), tablespace: data.next()}] = &createdDir{}
+	case manager == resourceManagerDatabase:
+		f.addDrop(mainData(prefix))
+	case len(f.sources) == 0:
+		// Most WAL has no copy, and needs no further parsing.
 	case manager == resourceManagerXLOG && operation == hintImage:
 		// A query has set hint bits, which hold for the copy too.
 	default:
 		for _, dir := range possibleDirs(prefix) {
-			if copied, isSource := f.bySource[dir]; isSource {
-				f.outdated = copied
-			}
+			f.addChange(dir)
 		}
 	}
 }
 
 // addCopy processes the data of a record that copies one directory of a database.
 func (f *CopyFinder) addCopy(data words) {
-	database := data.next()
-	data.skip(1) // its tablespace
-	source := databaseDir{database: data.next(), tablespace: data.next()}
-	copied := DatabaseCopy{Database: database, Source: source.database}
-	f.bySource[source] = copied
+	to := databaseDir{database: data.next(), tablespace: data.next()}
+	from := databaseDir{database: data.next(), tablespace: data.next()}
+	if earlier := f.created[from]; earlier != nil {
+		// Recovery creates that directory too, and repeats all its changes.
+		f.created[to] = &createdDir{source: earlier.source, isOutdated: earlier.isOutdated}
+		return
+	}
+	f.created[to] = &createdDir{source: from}
+	f.sources[from] = true
 	// The source of a move is removed next, and the record of a removal is written only after it.
-	if copied.Database == copied.Source {
-		f.outdated = copied
+	if from.database == to.database {
+		f.addChange(from)
+	}
+}
+
+// addDrop processes the data of a record that removes directories of a database.
+func (f *CopyFinder) addDrop(data words) {
+	database := data.next()
+	data.skip(1) // the number of tablespaces
+	// The prefix of the record may lack some tablespaces, so all sources count as changed.
+	f.AddRemoval(database)
+	for len(data) > 0 {
+		delete(f.created, databaseDir{database: database, tablespace: data.next()})
+	}
+}
+
+// addChange marks the copies of a directory as outdated.
+func (f *CopyFinder) addChange(dir databaseDir) {
+	if !f.sources[dir] {
+		return
+	}
+	for _, c := range f.created {
+		if c.source == dir {
+			c.isOutdated = true
+		}
 	}
 }
 
 // AddRemoval notes that files of the database with an OID were removed after the segments so far. The record of a removal
 // follows it, and so may be beyond the end of a backup.
 func (f *CopyFinder) AddRemoval(database uint32) {
-	for _, copied := range f.bySource {
-		if copied.Source == database {
-			f.outdated = copied
+	for dir := range f.sources {
+		if dir.database == database {
+			f.addChange(dir)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
@@ -42,6 +43,9 @@ type CloneOptions struct {
 	// Retain and Diverged are as in datadir.Build.
 	Retain   string
 	Diverged *pg.DivergedWAL
+	// CheckWAL, if not nil, is called with the clone's pg_wal and the position at which its recovery begins. If it returns
+	// an error, the clone is discarded.
+	CheckWAL func(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) error `json:"-"`
 	// Progress is called about every second with the copied bytes and the estimated total. It
 	// may be nil.
 	Progress func(done, total pg.Bytes) `json:"-"`
@@ -124,9 +128,21 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, source
 	if copied.SystemID != o.SystemID {
 		return datadir.WrongSystem("the new clone", copied.SystemID, o.SystemID)
 	}
-	if err := d.checkCopiedDatabases(ctx, data, copied.SegmentSize); err != nil {
+	if err := d.checkWAL(ctx, data, o); err != nil {
 		return err
 	}
 	d.Logger.Info().Str("source", o.Source["host"]).Bool("compressed", backup.compress).Msg("received a clone")
 	return nil
+}
+
+// checkWAL calls o.CheckWAL for the clone in data.
+func (d dir) checkWAL(ctx context.Context, data string, o CloneOptions) error {
+	if o.CheckWAL == nil {
+		return nil
+	}
+	start, err := d.WAL.LabelStartIn(data)
+	if err != nil {
+		return err
+	}
+	return o.CheckWAL(ctx, d.User, filepath.Join(data, "pg_wal"), start, o.SystemID)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/standby"
@@ -309,11 +310,6 @@ func TestACloneThatMayLackADatabaseFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.SQL(t, "CREATE DATABASE moved")
-	a.SQL(t, "CREATE DATABASE source")
-	asFiles := ""
-	if pgtest.Major(t) >= 15 {
-		asFiles = " STRATEGY file_copy"
-	}
 
 	// These sparse files prolong the clone by two minutes, or until they are removed.
 	padding := make([]string, 1000)
@@ -325,27 +321,24 @@ func TestACloneThatMayLackADatabaseFails(t *testing.T) {
 	}
 	b, slow := pgtest.New(t, "b"), pgtest.CloneOptions(t, a.Node)
 	slow.MaxRate = 32 * pg.MB
+	slow.CheckWAL = wal.CheckClone
 	cloned := make(chan error, 1)
 	go func() { cloned <- b.Clone(t.Context(), slow) }()
 	pgtest.WaitFor(t, "the transfer of files", func() bool {
 		return a.SQL(t, "SELECT count(*) FROM pg_stat_progress_basebackup WHERE backup_streamed > 0") == "1"
 	})
-	for _, statement := range []string{
-		"CREATE DATABASE harmless TEMPLATE template0" + asFiles,
-		"CREATE DATABASE copied TEMPLATE source" + asFiles,
-		"DROP DATABASE source",
-		"ALTER DATABASE moved SET TABLESPACE space",
-	} {
-		a.SQL(t, statement)
-	}
+	a.SQL(t, "ALTER DATABASE moved SET TABLESPACE space")
 	for _, name := range padding {
 		if err := os.Remove(name); err != nil {
 			t.Fatal(err)
 		}
 	}
-	oids := a.SQL(t, "SELECT string_agg(oid::text, ', ' ORDER BY oid) FROM pg_database WHERE datname IN ('moved', 'copied')")
-	if err := <-cloned; err == nil || !strings.Contains(err.Error(), "with the OIDs "+oids+", and") {
-		t.Fatalf("Clone() = %v, want an error about the databases %s", err, oids)
+	oid := a.SQL(t, "SELECT oid::text FROM pg_database WHERE datname = 'moved'")
+	if err := <-cloned; err == nil || !strings.Contains(err.Error(), "with OID "+oid+" was moved") {
+		t.Fatalf("Clone() = %v, want an error about database %s", err, oid)
 	}
-	b.MustClone(t, a.Node).MustStart(t)
+	slow.MaxRate = 0
+	if err := b.Clone(t.Context(), slow); err != nil {
+		t.Errorf("the next clone: %v", err)
+	}
 }

@@ -115,7 +115,14 @@ func TestWhichChangesOfDirectoriesRepeatABackup(t *testing.T) {
 		}
 		return "CREATE TABLESPACE " + name + " LOCATION '" + location + "'"
 	}
-	f.exec(t, createTablespace("space"), "CREATE DATABASE moved", "CREATE DATABASE unrelated")
+	f.exec(t, createTablespace("space"), "CREATE DATABASE moved", "CREATE DATABASE unrelated", "CREATE DATABASE s1",
+		"CREATE DATABASE s2")
+	copyOf := func(source, name string) string {
+		if pgtest.Major(t) < 15 {
+			return "CREATE DATABASE " + name + " TEMPLATE " + source
+		}
+		return "CREATE DATABASE " + name + " TEMPLATE " + source + " STRATEGY file_copy"
+	}
 	// A table that the database once had in the tablespace leaves such a directory.
 	used, _ := filepath.Glob(filepath.Join(f.primary.DataDir(), "pg_tblspc", "*", "PG_*"))
 	oid := f.primary.SQL(t, "SELECT oid::text FROM pg_database WHERE datname = 'moved'")
@@ -129,6 +136,12 @@ func TestWhichChangesOfDirectoriesRepeatABackup(t *testing.T) {
 		{[]string{"ALTER DATABASE moved SET TABLESPACE space"}, 1},
 		{[]string{createTablespace("brief"), "DROP TABLESPACE brief"}, 1},
 		{[]string{"CREATE DATABASE another TEMPLATE template0", "DROP DATABASE unrelated"}, 0},
+		// The copy is dropped too.
+		{[]string{copyOf("s1", "c1"), "DROP DATABASE s1", "DROP DATABASE c1"}, 0},
+		// Recovery creates the template, so the backup need not have it.
+		{[]string{"CREATE DATABASE c2 TEMPLATE template0", copyOf("c2", "c3"), "DROP DATABASE c2"}, 0},
+		// A copy of a copy depends on the first template.
+		{[]string{copyOf("s2", "c4"), copyOf("c4", "c5"), "DROP DATABASE c4", "DROP DATABASE s2"}, 1},
 	} {
 		var log strings.Builder
 		act := sync.OnceFunc(func() { f.exec(t, c.statements...) })

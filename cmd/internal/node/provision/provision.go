@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
@@ -69,7 +70,7 @@ func (pr *Provisioner) Clone(
 	o := standby.CloneOptions{
 		Generation: a.Data.Generation, SystemID: a.SystemID, SourceNode: a.Upstream().Node,
 		Source: pr.env.UpstreamConninfo(a, state.ReplicationRole), Slot: a.Upstream().Slot,
-		Password: secrets.Replication, SuperuserPassword: secrets.Superuser,
+		Password: secrets.Replication, SuperuserPassword: secrets.Superuser, CheckWAL: wal.CheckClone,
 		Files: pr.env.InitialConfig(inst, a), Progress: progress, Retain: retain, Diverged: diverged,
 	}
 	if a.Cascaded() {
