@@ -48,10 +48,19 @@ area_clusters() {
     -run "$RUN" $packages
 }
 
+# The record lacks the postponed packages. They run separately, or all packages would repeat their short tests.
 area_packages() {
+  local failed=0
   packages=$(plain_packages)
   use_other_versions
-  [[ ! $packages ]] || runtests -strict -after "$record" -- "${flags[@]}" -run "$RUN" -- $packages
+  unrecorded=$(go list "${postponed[@]}")
+  recorded=$(without "$unrecorded" <<<"$packages")
+  unrecorded=$(without "$recorded" <<<"$packages")
+  if [[ ! $record ]]; then recorded=$packages unrecorded=; fi
+  for packages in "$recorded" "$unrecorded"; do
+    [[ ! $packages ]] || runtests -strict -after "$record" -- "${flags[@]}" -run "$RUN" -- $packages || failed=1
+  done
+  return "$failed"
 }
 
 area_race() {

@@ -10,6 +10,16 @@ readonly pure=(
 # These suites have their own targets.
 readonly elsewhere=(./testscripts/architecture ./testscripts/faults ./testscripts/stores)
 
+# make test leaves these packages to the area packages. The first group would compile large libraries that nothing else
+# needs: chromedp, kin-openapi, a renderer of manuals, and go/types. With -short, the second group skips every test.
+readonly postponed=(
+  ./cmd/internal/server/page ./cmd/internal/server/httpapi/conformance ./testscripts/openapi ./cmd/packages
+  ./testscripts/harness/coverage
+
+  ./cmd/internal/node/basebackup ./cmd/internal/node/slotcopy ./pg/instance/derived ./pg/instance/extension
+  ./testscripts/harness/s3server
+)
+
 # The goroutines of these packages share the most state.
 readonly concurrent=(
   ./raftstore ./reconcile/agent ./reconcile/leader ./pg/guard ./pg/walstore ./pg/backup/wal
@@ -27,7 +37,7 @@ short_packages() {
     echo $PKG
     return
   fi
-  later=$(go list "${elsewhere[@]}" && cluster_packages)
+  later=$(go list "${elsewhere[@]}" "${postponed[@]}" && cluster_packages)
   echo ./testscripts/stories # they take longest, so they start first
   go list -e ./... | without "$later"
 }
