@@ -58,11 +58,16 @@ export GORACE      := atexit_sleep_ms=0 $(GORACE)
 override GOFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
 
+# The compiler and the linker exit within seconds, and are a seventh faster if they collect garbage only at a limit.
+# Their output is the same.
+FAST_TOOLS = -toolexec='env GOGC=off GOMEMLIMIT=1GiB'
+
 # Tests that call testenv.Nightly run if RUN selects them, or if this is set in the environment.
 export RAM_TEST_NIGHTLY ?= $(if $(filter-out .,$(RUN)),1)
 TIMEOUT   = $(if $(RAM_TEST_NIGHTLY),90m,45m)
 # Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
-TESTFLAGS = -count=1 -vet=off -timeout $(TIMEOUT) -p 3 -parallel 4 $(FLAGS)
+TESTFLAGS = -count=1 -vet=off -timeout $(TIMEOUT) -p $(PACKAGES_AT_ONCE) -parallel 4 $(FLAGS)
+PACKAGES_AT_ONCE = 3
 SELECTION = PKG='$(strip $(PKG))' RUN='$(RUN)'
 
 .PHONY: help
@@ -74,7 +79,7 @@ help: ## list the targets
 .PHONY: build demo install docs fmt clean prerequisites
 build: ## static bin/ramd and bin/ramctrl
 	@mkdir -p bin
-	@go build -v -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl 2>&1 | awk -f .ci/build/progress.awk
+	@go build -v $(FAST_TOOLS) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl 2>&1 | awk -f .ci/build/progress.awk
 	@echo 'built bin/ramd and bin/ramctrl'
 
 demo: prerequisites build ## run a local cluster that follows a Git repository (KEEP=1 leaves it running)
@@ -102,8 +107,10 @@ prerequisites: ## install PostgreSQL and git from Debian's packages if missing, 
 # The tests of each commit. .ci/test/packages.sh lists the packages of make test and of each area.
 
 .PHONY: test test-integration integration-prerequisites golden
+# Many short tests wait for real servers, so two cores need a fourth package to stay busy.
+test: PACKAGES_AT_ONCE = 4
 test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it before each commit
-	@$(SELECTION) .ci/test/area.sh test $(TESTFLAGS)
+	@$(SELECTION) .ci/test/area.sh test $(FAST_TOOLS) $(TESTFLAGS)
 
 test-integration: ## the other tests of each commit (root); AREA selects among clusters, sim, packages, race, stores, versions and faults
 	@MAKE='$(MAKE)' .ci/test/stages.sh $(AREA)
