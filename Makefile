@@ -58,8 +58,8 @@ export GORACE      := atexit_sleep_ms=0 $(GORACE)
 override GOFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
 
-# The compiler and the linker exit within seconds, and are a seventh faster if they collect garbage only at a limit.
-# Their output is the same.
+# The compiler exits within seconds, and needs about a tenth less processor time if it collects garbage only at a limit.
+# Its output is the same.
 FAST_TOOLS = -toolexec='env GOGC=off GOMEMLIMIT=1GiB'
 
 # Tests that call testenv.Nightly run if RUN selects them, or if this is set in the environment.
