@@ -358,6 +358,7 @@ func TestOnlyABackupThatTheArchiveNeverContinuedBecomesStandalone(t *testing.T) 
 	for name, test := range map[string]struct {
 		before      *spec.Archive // from the minute since until minute 3
 		since       int
+		moved       bool   // the repository had another URL until then
 		missing     string // the numbers of the segments
 		marks, want string
 	}{
@@ -368,6 +369,7 @@ func TestOnlyABackupThatTheArchiveNeverContinuedBecomesStandalone(t *testing.T) 
 		"a loss that adjoins the gap":         {missing: "1234", marks: "a", want: "2-2 4-4 7-9 minor"},
 		"the loss of the first segments":      {before: &spec.Archive{Repository: "main"}, missing: "123", want: "2-2 4-9 minor"},
 		"that loss in a copy":                 {before: &spec.Archive{CopyTo: []string{"main"}}, missing: "123", want: "2-2 4-9 minor"},
+		"that loss in a moved repository":     {before: &spec.Archive{Repository: "main"}, moved: true, missing: "123", want: "2-2 4-9 minor"},
 		"a backup before the known revisions": {since: 3, missing: "123", want: "2-2 4-9 minor"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -378,6 +380,9 @@ func TestOnlyABackupThatTheArchiveNeverContinuedBecomesStandalone(t *testing.T) 
 			}
 			before := *s.rec.Spec
 			before.Archive = test.before
+			if test.moved {
+				before.Repositories = []spec.Repository{{Name: "main", URL: "file:///earlier"}}
+			}
 			s.rec.Spec.Archive = &spec.Archive{Repository: "main"}
 			s.rec.History = []state.Revision{{Spec: &before, At: minute(test.since)}, {Spec: s.rec.Spec, At: minute(3)}}
 			s.rec.Primary = "a"

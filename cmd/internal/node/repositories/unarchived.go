@@ -60,7 +60,7 @@ func (s Set) MarkUnarchived(ctx context.Context, name string, r *backup.Reposito
 	return ids, nil
 }
 
-// sentNoWAL reports whether the revision that was current at a time sent no WAL to the URL of a repository. It returns false
+// sentNoWAL reports whether the revision that was current at a time sent no WAL to a repository. It returns false
 // if the cluster state no longer has that revision.
 func sentNoWAL(rec *state.Record, repository string, at time.Time) bool {
 	url := state.RepositoryURL(rec.Spec, repository)
@@ -72,8 +72,9 @@ func sentNoWAL(rec *state.Record, repository string, at time.Time) bool {
 		if archive == nil {
 			return true
 		}
-		hasURL := func(name string) bool { return state.RepositoryURL(revision.Spec, name) == url }
-		return !hasURL(archive.Repository) && !slices.ContainsFunc(archive.CopyTo, hasURL)
+		// The repository may have been renamed since, or copied to another URL.
+		isSame := func(name string) bool { return name == repository || state.RepositoryURL(revision.Spec, name) == url }
+		return !isSame(archive.Repository) && !slices.ContainsFunc(archive.CopyTo, isSame)
 	}
 	return false
 }
