@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -264,6 +265,9 @@ func (f *fileFetcher) advance(ctx context.Context, bytes int64) {
 // backlogBytes is the interval between calls of Options.NeedsWriteBack.
 const backlogBytes = 32 << 20
 
+// maxWriteBackPause limits one pause of the workers, so that the restore does not appear to have stalled.
+const maxWriteBackPause = 10 * time.Second
+
 // limitBacklog counts restored bytes, and writes the files of the batch to disk if that is due. Concurrent calls wait for
 // that. flush returns the error.
 func (f *fileFetcher) limitBacklog(ctx context.Context, bytes int64) {
@@ -277,9 +281,20 @@ func (f *fileFetcher) limitBacklog(ctx context.Context, bytes int64) {
 	if !f.options.NeedsWriteBack() {
 		return
 	}
+	pause, cancel := context.WithTimeout(ctx, maxWriteBackPause)
+	defer cancel()
 	for _, file := range f.open {
-		if disk, onDisk := file.targetFile.(*diskFile); onDisk && f.writeBackErr == nil {
-			f.writeBackErr = pace.WriteBack(ctx, disk.File, file.size, nil)
+		disk, onDisk := file.targetFile.(*diskFile)
+		if !onDisk {
+			continue
+		}
+		err := pace.WriteBack(pause, disk.File, file.size, nil)
+		if errors.Is(err, context.DeadlineExceeded) {
+			return // the next call continues
+		}
+		if err != nil {
+			f.writeBackErr = err
+			return
 		}
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"math"
 	"path/filepath"
 	"strconv"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -166,13 +166,27 @@ func (s Staged) withWriteBack(ctx context.Context, modify func() error) error {
 	return systems.WriteBack(ctx, nil)
 }
 
+// maxSuspension is the time after which a suspended server runs again, until the next slow write. It is far less than the
+// time after which a replay counts as stalled.
+const maxSuspension = 5 * time.Second
+
 // catchUp writes the changes of the temporary server to disk, and suspends that server if the disk falls behind. A
 // checkpoint without fsync would otherwise move all its buffers to the page cache within seconds. The kernel would then
 // begin its own writeback, and submit them at once.
 func (s Staged) catchUp(ctx context.Context, systems *datadir.FileSystems) error {
-	resume := func() {}
-	defer func() { resume() }()
-	return systems.WriteBack(ctx, sync.OnceFunc(func() { resume = guard.SuspendBackground(s.dir.DataDir()) }))
+	var suspensions errgroup.Group
+	suspensions.SetLimit(1)
+	passing, endPass := context.WithCancel(ctx)
+	err := systems.WriteBack(ctx, func() {
+		suspensions.TryGo(func() error {
+			resume := guard.SuspendBackground(s.dir.DataDir())
+			defer resume()
+			clock.Sleep(passing, maxSuspension)
+			return nil
+		})
+	})
+	endPass()
+	return cmp.Or(err, suspensions.Wait())
 }
 
 // IsAhead reports whether the copy has been changed for a later request than the given one.
