@@ -229,8 +229,9 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 	if awaitsBackup(rec, b.Repository, since) {
 		return nil
 	}
-	if state.IsRebuildingIndexes(rec, obs) {
-		// The verification would report the indexes that ram is already repairing. A new backup follows the repairs.
+	if state.IsRebuildingIndexes(rec, obs) && obs.Now.Sub(since) < maxDelay {
+		// The verification would report the indexes that ram is already repairing. A new backup follows the repairs. The
+		// wait is limited, because a repair that cannot connect reports nothing.
 		return nil
 	}
 	newest, ok := newestOf(rec.Catalogs[b.Repository].Backups, b.Name)

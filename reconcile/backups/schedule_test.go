@@ -517,6 +517,16 @@ func TestABackupFollowsTheRepairOfIndexesAndIsVerifiedInstead(t *testing.T) {
 	c.at("2026-11-23 04:30:00")
 	c.want("during the rebuilds", c.step(), "")
 
+	late := c.obs
+	late.Now = late.Now.Add(24 * time.Hour)
+	idle := *c.rec
+	name, _ := state.ScheduleNames(b)
+	idle.LastScheduled = maps.Clone(idle.LastScheduled)
+	idle.LastScheduled[name] = late.Now // no backup is due
+	if begin, _ := backups.NextJob(&idle, late); begin == nil || begin.Job.Kind != state.JobVerify {
+		t.Errorf("a day later, the next job is %+v, want the verification", begin)
+	}
+
 	failed := c.obs
 	failed.Nodes = maps.Clone(c.obs.Nodes)
 	primary := failed.Nodes["a"]

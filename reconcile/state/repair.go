@@ -84,8 +84,12 @@ func (r *Record) endRepairs(at time.Time, ids []string, verb, reason string) {
 	if len(removed) == 0 {
 		return
 	}
-	isLastIndex := slices.ContainsFunc(removed, Repair.isIndex) && !slices.ContainsFunc(r.Repairs, Repair.isIndex)
-	if isLastIndex && r.Format >= indexesRepairedFormat {
+	endsLast := func(kind func(Repair) bool) bool {
+		return slices.ContainsFunc(removed, kind) && !slices.ContainsFunc(r.Repairs, kind)
+	}
+	// An index that an operator has to repair may remain for long.
+	endsRebuilds := endsLast(Repair.IsAutomatic) || endsLast(Repair.isIndex)
+	if endsRebuilds && r.Format >= indexesRepairedFormat {
 		r.IndexesRepaired = at
 	}
 	var paths []string
