@@ -254,8 +254,9 @@ func (d *dataPlanner) failsOnDamage(current state.Assignment) bool {
 	if !fails || source == nil {
 		return false
 	}
-	// The node finds the damage minutes before the primary's next survey does.
-	if report.Problem.Impossible && report.Problem.Step == state.StepRestore {
+	// The node finds the damage minutes before the primary's next survey does. An earlier report may be about another backup.
+	isUnrestorable := report.Problem.Impossible && report.Problem.Step == state.StepRestore
+	if isUnrestorable && report.Serial >= current.Serial {
 		return true
 	}
 	return d.isDamaged(source.Repository, source.Backup)
