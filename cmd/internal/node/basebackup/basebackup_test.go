@@ -274,15 +274,12 @@ func TestParentEndedOnLosingSideOfFailover(t *testing.T) {
 	f := newFixture(t, 18)
 	b := f.primary.StartStandby(t, "b", settings...)
 	r := f.request(t, f.primary)
-	var once sync.Once
-	r.Options.Progress = func(_, _ pg.Bytes) {
-		once.Do(func() {
-			b.AwaitReplay(t, f.primary)
-			b.Write(t, pgtest.DetachedFiles(settings...))
-			pgtest.Promote(t, b)
-			f.exec(t, update, "CHECKPOINT")
-		})
-	}
+	r.Options.Progress = onProgress(sync.OnceFunc(func() {
+		b.AwaitReplay(t, f.primary)
+		b.Write(t, pgtest.DetachedFiles(settings...))
+		pgtest.Promote(t, b)
+		f.exec(t, update, "CHECKPOINT")
+	}))
 	backUp(t, r, backup.MethodFull, "")
 	f.primary = b
 	f.exec(t, "SELECT pg_switch_wal()::text", "CHECKPOINT", "SELECT pg_switch_wal()::text") // past the parent's end

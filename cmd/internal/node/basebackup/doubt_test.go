@@ -14,6 +14,16 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
+// onProgress returns a progress callback that calls act. If act fails the test, it ends its goroutine. That must not be a
+// worker, for which the backup would wait.
+func onProgress(act func()) func(done, total pg.Bytes) {
+	return func(pg.Bytes, pg.Bytes) {
+		var acting sync.WaitGroup
+		acting.Go(act)
+		acting.Wait()
+	}
+}
+
 func TestABackupIsRepeatedIfACopiedDatabaseLosesItsSource(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -25,7 +35,7 @@ func TestABackupIsRepeatedIfACopiedDatabaseLosesItsSource(t *testing.T) {
 		var log strings.Builder
 		r, disturbed := f.request(t, f.primary), 0
 		r.Full, r.Options.Logger = true, zerolog.New(zerolog.SyncWriter(&log))
-		r.Options.Progress = func(pg.Bytes, pg.Bytes) {
+		r.Options.Progress = onProgress(func() {
 			// Each attempt is disturbed once.
 			if disturbed == c.disturbed || disturbed > strings.Count(log.String(), "repeating") {
 				return
@@ -33,7 +43,7 @@ func TestABackupIsRepeatedIfACopiedDatabaseLosesItsSource(t *testing.T) {
 			f.exec(t, fmt.Sprintf("CREATE DATABASE d%d TEMPLATE d%d STRATEGY file_copy", copies+1, copies),
 				fmt.Sprintf("DROP DATABASE d%d", copies))
 			copies, disturbed = copies+1, disturbed+1
-		}
+		})
 		got, err := r.Take(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -83,16 +93,13 @@ func TestABackupIsRepeatedIfTheTemplateOfACopiedDatabaseChanges(t *testing.T) {
 			continue
 		}
 		var log strings.Builder
-		var once sync.Once
 		r := f.request(t, f.primary)
 		r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
-		r.Options.Progress = func(pg.Bytes, pg.Bytes) {
-			once.Do(func() {
-				inSource(c.before)
-				f.exec(t, create, "SELECT pg_switch_wal()::text")
-				inSource(c.after)
-			})
-		}
+		r.Options.Progress = onProgress(sync.OnceFunc(func() {
+			inSource(c.before)
+			f.exec(t, create, "SELECT pg_switch_wal()::text")
+			inSource(c.after)
+		}))
 		got, err := r.Take(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -144,10 +151,9 @@ func TestWhichChangesOfDirectoriesRepeatABackup(t *testing.T) {
 		{[]string{copyOf("s2", "c4"), copyOf("c4", "c5"), "DROP DATABASE c4", "DROP DATABASE s2"}, 1},
 	} {
 		var log strings.Builder
-		act := sync.OnceFunc(func() { f.exec(t, c.statements...) })
 		r := f.request(t, f.primary)
 		r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
-		r.Options.Progress = func(pg.Bytes, pg.Bytes) { act() }
+		r.Options.Progress = onProgress(sync.OnceFunc(func() { f.exec(t, c.statements...) }))
 		got, err := r.Take(t.Context())
 		if err != nil {
 			t.Fatal(err)
