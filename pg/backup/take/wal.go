@@ -215,7 +215,7 @@ func (w *walCopier) doubt() string {
 	for database := range w.shrunk {
 		w.copies.AddRemoval(database)
 	}
-	if copies := w.copies.Outdated(); len(copies) > 0 {
+	if copies := w.copies.Outdated(w.stop); len(copies) > 0 {
 		return fmt.Sprintf("during the backup, %s, so a restore may have the wrong data", copies[0])
 	}
 	return ""

@@ -32,7 +32,7 @@ func (c DatabaseCopy) String() string {
 type CopyFinder struct {
 	scanner recordScanner
 	from    pg.LSN
-	// created has the directories that the WAL has created and not removed.
+	// created has the directories that the WAL has created as copies.
 	created map[databaseDir]*createdDir
 	// sources has the directories that are the source of one in created, or have been.
 	sources map[databaseDir]bool
@@ -40,13 +40,18 @@ type CopyFinder struct {
 	tablespace uint32
 }
 
-// createdDir is a directory that recovery creates.
+// createdDir is a directory that recovery empties, and then fills with a copy. The strategy WAL_LOG is different: its recovery
+// keeps any later blocks that the base backup has, so its result is a source like any other.
 type createdDir struct {
-	// source is the directory in the base backup from which the content comes, perhaps through other copies. It is zero if
-	// the WAL has all content.
+	// source is the directory in the base backup from which the content comes, perhaps through other copies.
 	source     databaseDir
 	isOutdated bool
+	// dropped is the end of the record that removes the directory, or zero.
+	dropped pg.LSN
 }
+
+// existsAt reports whether a recovery that ends at a position leaves the directory.
+func (c *createdDir) existsAt(end pg.LSN) bool { return c.dropped == 0 || c.dropped > end }
 
 // NewCopyFinder returns a CopyFinder that ignores the records before a position.
 func NewCopyFinder(from pg.LSN) *CopyFinder {
@@ -62,10 +67,10 @@ func (f *CopyFinder) Scan(in io.Reader, file string, id pg.SystemID) error {
 }
 
 // Outdated returns the copies whose source has changed in the segments so far, sorted by OID. It omits those that have been
-// dropped again.
-func (f *CopyFinder) Outdated() (copies []DatabaseCopy) {
+// dropped again by the position end, at which recovery may stop.
+func (f *CopyFinder) Outdated(end pg.LSN) (copies []DatabaseCopy) {
 	for dir, c := range f.created {
-		if c.isOutdated {
+		if c.isOutdated && c.existsAt(end) {
 			copies = append(copies, DatabaseCopy{Database: dir.database, Source: c.source.database})
 		}
 	}
@@ -75,12 +80,32 @@ func (f *CopyFinder) Outdated() (copies []DatabaseCopy) {
 
 // CheckClone returns an error if a base backup that began at start has an outdated DatabaseCopy, or if its WAL cannot be
 // read. dir is its directory pg_wal, which is read as user.
-func CheckClone(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) error {
+//
+// Otherwise it returns the OIDs of the databases from which recovery makes lasting copies. The caller must check that the
+// server still has them, because the record of a removal follows it, and so may be beyond the end of the backup.
+func CheckClone(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) (sources []uint32, _ error) {
+	f := NewCopyFinder(start)
+	if err := f.scanDirectory(ctx, user, dir, id); err != nil {
+		return nil, fmt.Errorf("read the WAL of the clone: %w", err)
+	}
+	const end = ^pg.LSN(0) // a standby replays all WAL
+	if copies := f.Outdated(end); len(copies) > 0 {
+		return nil, fmt.Errorf("during the clone, %s; the clone may have the wrong data, and has to be repeated", copies[0])
+	}
+	for _, c := range f.created {
+		if c.existsAt(end) && !slices.Contains(sources, c.source.database) {
+			sources = append(sources, c.source.database)
+		}
+	}
+	return sources, nil
+}
+
+// scanDirectory calls Scan for the segments in dir.
+func (f *CopyFinder) scanDirectory(ctx context.Context, user sysuser.User, dir string, id pg.SystemID) error {
 	entries, err := user.ReadDir(dir)
 	if err != nil {
 		return err
 	}
-	f := NewCopyFinder(start)
 	// The order of the names is that of the WAL, even if a clone of a standby continues on a later timeline.
 	for _, entry := range entries {
 		if file, err := pg.ParseWALFile(entry.Name()); err != nil || file.Kind != pg.WALSegment {
@@ -96,11 +121,8 @@ func CheckClone(ctx context.Context, user sysuser.User, dir string, start pg.LSN
 		err = f.Scan(segment, entry.Name(), id)
 		segment.Close()
 		if err != nil {
-			return fmt.Errorf("read the WAL of the clone: %w", err)
+			return err
 		}
-	}
-	if copies := f.Outdated(); len(copies) > 0 {
-		return fmt.Errorf("during the clone, %s; the clone may have the wrong data, and has to be repeated", copies[0])
 	}
 	return nil
 }
@@ -113,8 +135,6 @@ func (f *CopyFinder) NewTablespace() uint32 { return f.tablespace }
 const (
 	recordFlags = 0x0F // XLR_INFO_MASK
 	hintImage   = 0xA0 // XLOG_FPI_FOR_HINT
-	// newDirSize is the size of xl_dbase_create_wal_log_rec. The record that drops directories is larger.
-	newDirSize = 8
 )
 
 // add processes the record that the scanner has just read.
@@ -130,11 +150,8 @@ func (f *CopyFinder) add(rec record) {
 	case rec.effect == createsTablespace:
 		data := words(mainData(prefix))
 		f.tablespace = data.next()
-	case manager == resourceManagerDatabase && len(mainData(prefix)) == newDirSize:
-		data := words(mainData(prefix))
-		f.created[databaseDir{database: data.next(), tablespace: data.next()}] = &createdDir{}
 	case manager == resourceManagerDatabase:
-		f.addDrop(mainData(prefix))
+		f.addDrop(mainData(prefix), rec.end)
 	case len(f.sources) == 0:
 		// Most WAL has no copy, and needs no further parsing.
 	case manager == resourceManagerXLOG && operation == hintImage:
@@ -163,14 +180,17 @@ func (f *CopyFinder) addCopy(data words) {
 	}
 }
 
-// addDrop processes the data of a record that removes directories of a database.
-func (f *CopyFinder) addDrop(data words) {
+// addDrop processes the data of a record that removes directories of a database, and ends at a position. The record that
+// creates an empty directory has no effect here, because it ends before the list of tablespaces.
+func (f *CopyFinder) addDrop(data words, end pg.LSN) {
 	database := data.next()
 	data.skip(1) // the number of tablespaces
 	// The prefix of the record may lack some tablespaces, so all sources count as changed.
 	f.AddRemoval(database)
 	for len(data) > 0 {
-		delete(f.created, databaseDir{database: database, tablespace: data.next()})
+		if c := f.created[databaseDir{database: database, tablespace: data.next()}]; c != nil {
+			c.dropped = end
+		}
 	}
 }
 

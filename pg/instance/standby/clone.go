@@ -44,8 +44,8 @@ type CloneOptions struct {
 	Retain   string
 	Diverged *pg.DivergedWAL
 	// CheckWAL, if not nil, is called with the clone's pg_wal and the position at which its recovery begins. If it returns
-	// an error, the clone is discarded.
-	CheckWAL func(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) error `json:"-"`
+	// an error, or the OID of a database that the source no longer has, the clone is discarded.
+	CheckWAL func(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) ([]uint32, error) `json:"-"`
 	// Progress is called about every second with the copied bytes and the estimated total. It
 	// may be nil.
 	Progress func(done, total pg.Bytes) `json:"-"`
@@ -144,5 +144,9 @@ func (d dir) checkWAL(ctx context.Context, data string, o CloneOptions) error {
 	if err != nil {
 		return err
 	}
-	return o.CheckWAL(ctx, d.User, filepath.Join(data, "pg_wal"), start, o.SystemID)
+	templates, err := o.CheckWAL(ctx, d.User, filepath.Join(data, "pg_wal"), start, o.SystemID)
+	if err != nil || len(templates) == 0 {
+		return err
+	}
+	return d.checkTemplates(ctx, o, templates)
 }

@@ -337,8 +337,18 @@ func TestACloneThatMayLackADatabaseFails(t *testing.T) {
 	if err := <-cloned; err == nil || !strings.Contains(err.Error(), "with OID "+oid+" was moved") {
 		t.Fatalf("Clone() = %v, want an error about database %s", err, oid)
 	}
-	slow.MaxRate = 0
-	if err := b.Clone(t.Context(), slow); err != nil {
-		t.Errorf("the next clone: %v", err)
+	// The WAL lacks the record of a drop that is still in progress, so the source is asked for the templates.
+	const template1, dropped = 1, 99999
+	for _, template := range []uint32{dropped, template1} {
+		o := pgtest.CloneOptions(t, a.Node)
+		o.CheckWAL = func(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) ([]uint32, error) {
+			_, err := wal.CheckClone(ctx, user, dir, start, id)
+			return []uint32{template}, err
+		}
+		err := b.Clone(t.Context(), o)
+		if isRejected := err != nil && strings.Contains(err.Error(), "is being dropped"); isRejected != (template == dropped) {
+			t.Errorf("with the template %d, Clone() = %v", template, err)
+		}
 	}
+	b.MustStart(t)
 }

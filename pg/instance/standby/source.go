@@ -7,6 +7,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
@@ -78,9 +79,7 @@ const slotTimeout = time.Minute
 // prepareSource describes the source, and waits until a base backup of it can begin. With an error, it returns the
 // properties that it could read.
 func (d dir) prepareSource(ctx context.Context, o CloneOptions) (source cloneSource, err error) {
-	login := RewindOptions{Source: maps.Clone(o.Source), Password: o.SuperuserPassword}
-	login.Source["application_name"] = cloneApplication
-	conn, err := login.connect(ctx, d.Major)
+	conn, err := d.connectToSource(ctx, o)
 	if err != nil {
 		return source, err
 	}
@@ -113,6 +112,35 @@ func (d dir) prepareSource(ctx context.Context, o CloneOptions) (source cloneSou
 	return source, AwaitRestartpoint(ctx, conn, 0, func(ctx context.Context) error {
 		return CheckpointPrimary(ctx, d.Major, o.Primary, o.SuperuserPassword)
 	})
+}
+
+// connectToSource opens a superuser's session on the source of a clone.
+func (d dir) connectToSource(ctx context.Context, o CloneOptions) (*pgx.Conn, error) {
+	login := RewindOptions{Source: maps.Clone(o.Source), Password: o.SuperuserPassword}
+	login.Source["application_name"] = cloneApplication
+	return login.connect(ctx, d.Major)
+}
+
+// checkTemplates returns an error unless the source still has the databases with the given OIDs.
+func (d dir) checkTemplates(ctx context.Context, o CloneOptions, oids []uint32) error {
+	conn, err := d.connectToSource(ctx, o)
+	if err != nil {
+		return fmt.Errorf("check the templates that were copied during the clone: %w", err)
+	}
+	defer session.Close(conn)
+	limited, cancel := context.WithTimeout(ctx, slotTimeout)
+	defer cancel()
+	// DROP DATABASE sets this limit before it removes any file.
+	const query = "SELECT count(*) FROM pg_database WHERE oid = ANY ($1) AND datconnlimit <> -2"
+	var remaining int
+	if err := conn.QueryRow(limited, query, oids).Scan(&remaining); err != nil {
+		return fmt.Errorf("check the templates that were copied during the clone: %w", err)
+	}
+	if remaining < len(oids) {
+		return errors.New("during the clone, a database was copied as files from a template that is being dropped; " +
+			"the clone may have the wrong data, and has to be repeated")
+	}
+	return nil
 }
 
 // AcceptsPassword reports whether a server accepts a replication connection with the given password. It returns an

@@ -2,6 +2,7 @@ package basebackup_test
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 )
@@ -110,6 +112,57 @@ func TestABackupIsRepeatedIfTheTemplateOfACopiedDatabaseChanges(t *testing.T) {
 	}
 }
 
+// The recovery of WAL_LOG keeps the later blocks that a backup has read.
+func TestATemplateFromTheWALIsNoExcuse(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	f := newFixture(t, 17)
+	var log strings.Builder
+	r := f.request(t, f.primary)
+	r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
+	r.Options.Progress = onProgress(sync.OnceFunc(func() {
+		f.exec(t, "CREATE DATABASE a TEMPLATE template0 STRATEGY wal_log", "CREATE DATABASE b TEMPLATE a STRATEGY file_copy",
+			"DROP DATABASE a")
+	}))
+	if _, err := r.Take(t.Context()); err != nil || strings.Count(log.String(), "repeating") != 1 {
+		t.Errorf("Take() = %v, with the log %s; want one repetition", err, &log)
+	}
+}
+
+// A standby that lags has WAL beyond the end of its backup.
+func TestOnlyADropBeforeTheEndExcusesACopy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	f := newFixtureWith(t, 17, "wal_keep_size = 1GB")
+	position := func() pg.LSN {
+		at, err := pg.ParseLSN(f.primary.SQL(t, "SELECT pg_current_wal_insert_lsn()::text"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return at
+	}
+	f.exec(t, "CREATE DATABASE a", "SELECT pg_switch_wal()::text")
+	finder := wal.NewCopyFinder(position())
+	f.exec(t, "CREATE DATABASE b TEMPLATE a STRATEGY file_copy", "DROP DATABASE a")
+	beforeDrop := position()
+	f.exec(t, "DROP DATABASE b")
+	afterDrop := position()
+	name := f.primary.SQL(t, "SELECT pg_walfile_name(pg_switch_wal())")
+	segment, err := os.Open(filepath.Join(f.primary.DataDir(), "pg_wal", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer segment.Close()
+	if err := finder.Scan(segment, name, 0); err != nil {
+		t.Fatal(err)
+	}
+	if before, after := finder.Outdated(beforeDrop), finder.Outdated(afterDrop); len(before) != 1 || len(after) != 0 {
+		t.Errorf("the outdated copies are %v before the drop, and %v after it; want one, and none", before, after)
+	}
+}
+
 func TestWhichChangesOfDirectoriesRepeatABackup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -146,7 +199,7 @@ func TestWhichChangesOfDirectoriesRepeatABackup(t *testing.T) {
 		// The copy is dropped too.
 		{[]string{copyOf("s1", "c1"), "DROP DATABASE s1", "DROP DATABASE c1"}, 0},
 		// Recovery creates the template, so the backup need not have it.
-		{[]string{"CREATE DATABASE c2 TEMPLATE template0", copyOf("c2", "c3"), "DROP DATABASE c2"}, 0},
+		{[]string{copyOf("template0", "c2"), copyOf("c2", "c3"), "DROP DATABASE c2"}, 0},
 		// A copy of a copy depends on the first template.
 		{[]string{copyOf("s2", "c4"), copyOf("c4", "c5"), "DROP DATABASE c4", "DROP DATABASE s2"}, 1},
 	} {
