@@ -39,8 +39,7 @@ func updateRetention(ctx context.Context, repository *backup.Repository, id stri
 }
 
 // prepareDeletion marks the backups that a prune job makes standalone, and returns the IDs of the backups that the job
-// may delete. A standalone backup is kept without the WAL that follows it. warning names a backup that is omitted from ids
-// because it is kept until a date.
+// may delete. A standalone backup is kept without the WAL that follows it. warning names a backup that is omitted from ids.
 //
 // The job was planned with the catalog in the cluster state. That lacks the findings of a verification in progress, and the
 // changes of a job that was killed, so the repository is listed again (S7).
@@ -59,7 +58,11 @@ func (r Runner) prepareDeletion(
 		}
 	}
 	if job.Schedule != "" {
+		planned := pruning.Delete
 		pruning = confirmRetention(r.env.Record(), job, pruning, catalog.Backups)
+		if i := slices.IndexFunc(planned, func(id string) bool { return !slices.Contains(pruning.Delete, id) }); i >= 0 {
+			warning = fmt.Sprintf("backup %s was not deleted, because the retention now keeps it", planned[i])
+		}
 	}
 	for _, id := range pruning.Standalone {
 		err := updateRetention(ctx, repository, id, func(r *backup.Retention) { r.Standalone = true })
