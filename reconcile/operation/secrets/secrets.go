@@ -54,32 +54,48 @@ func Start(rec *state.Record, to state.Secrets) (state.StateChange, error) {
 // passwordKeyFormat is the first format with state.Secrets.RetiredPasswordKeys.
 const passwordKeyFormat = 9
 
+// ErrKeyFilesDiffer is wrapped by an error of WithPasswordKeys that may end with the next reports of the nodes.
+var ErrKeyFilesDiffer = errors.New("the hosts have different cluster key files")
+
+// checkSameKeyFile returns an error if a reachable member has another key file than the leader, which has keyID. A wrong
+// file on one host must neither change a key or the CA, nor keep a key unnoticed.
+func checkSameKeyFile(rec *state.Record, obs state.Observed, keyID string, hasNewPasswordKey bool) error {
+	changesCA := keyID != rec.Secrets.CA.KeyID
+	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {
+		view := obs.Nodes[name]
+		if !view.Reachable || view.Report.KeyID == keyID {
+			continue
+		}
+		hasKey := view.Report.KeyID != ""
+		if hasNewPasswordKey || view.Report.LacksPasswordKey || changesCA && hasKey {
+			return fmt.Errorf("%w, such as the Raft leader and node %s: copy the latest file to every host, and repeat the "+
+				"command", ErrKeyFilesDiffer, name)
+		}
+	}
+	return nil
+}
+
 // WithPasswordKeys returns to with the password keys that the cluster has after the rotation. inFile has the password keys
 // in the leader's key file, of which the last is the current one; it may be empty. to.CA must be derived from that file.
 //
 // If the cluster has never had that key, it becomes the password key, and all others are retired. WithPasswordKeys returns an
-// error if the key is retired, if the hosts' files disagree about it, or if the cluster's format is too old for a new one.
+// error if the key is retired, if the hosts' files disagree about it or about a new CA, or if the cluster's format is too old
+// for a new key.
 func WithPasswordKeys(rec *state.Record, obs state.Observed, to state.Secrets, inFile []string) (state.Secrets, error) {
 	to.PasswordKey = rec.Secrets.PasswordKey
 	to.RetiredPasswordKeys = rec.Secrets.RetiredPasswordKeys
-	if len(inFile) == 0 {
-		return to, nil
+	known, current := rec.Secrets.PasswordKeys(), rec.Secrets.PasswordKey
+	if len(inFile) > 0 {
+		current = inFile[len(inFile)-1]
 	}
-	known, current := rec.Secrets.PasswordKeys(), inFile[len(inFile)-1]
 	isNew := !slices.Contains(known, current)
 	if !isNew && current != rec.Secrets.PasswordKey {
 		// The file may be exposed, and the CA would be derived from it.
 		return state.Secrets{}, errors.New("the Raft leader has an outdated cluster key file, whose key for passwords is " +
 			"retired: copy the latest file to every host, and repeat the command")
 	}
-	// A wrong file on one host must neither retire the key, which cannot be undone, nor keep it unnoticed.
-	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {
-		view := obs.Nodes[name]
-		hasOtherFile := view.Reachable && view.Report.KeyID != to.CA.KeyID
-		if hasOtherFile && (isNew || view.Report.LacksPasswordKey) {
-			return state.Secrets{}, fmt.Errorf("the key for passwords is being replaced, but node %s does not report the Raft "+
-				"leader's cluster key file: copy the latest file to every host, and repeat the command", name)
-		}
+	if err := checkSameKeyFile(rec, obs, to.CA.KeyID, isNew); err != nil {
+		return state.Secrets{}, err
 	}
 	if !isNew {
 		return to, nil

@@ -93,17 +93,22 @@ func TestThePasswordKeyFollowsTheKeyFile(t *testing.T) {
 		{"an unchanged file keeps the key", "present", 9, "id", "", "old present"},
 		{"an outdated file brings back neither a retired key nor its CA", "old", 9, "id", "", "outdated cluster key file"},
 		{"a new key retires the present one", "new", 9, "id", "", "old present new"},
-		{"a new key needs the same file on every host", "new", 9, "other", "", "node c does not report"},
-		{"the leader lacks the new file of another host", "present", 9, "newer", "", "node c does not report"},
+		{"a new key needs the same file on every host", "new", 9, "other", "", "the Raft leader and node c"},
+		{"the leader lacks the new file of another host", "present", 9, "newer", "", "the Raft leader and node c"},
 		{"a key that the cluster has skipped is retired too", "old present skipped new", 9, "id", "", "old present skipped new"},
 		{"the file of an unreachable node is unknown", "new", 9, "other", "c silent 1m", "old present new"},
+		{"a new CA needs the same file on every host", "present", 9, "of the present CA", "", "the Raft leader and node c"},
+		{"so does that of a file without a password key", "", 9, "of the present CA", "", "the Raft leader and node c"},
 		{"a new key needs the cluster version", "new", 8, "id", "", "needs cluster version 9"},
 		{"other rotations do not need it", "present", 8, "other", "", "old present"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			rec, obs := *w.Record, reconciletest.Observe(t, w, c.seen)
 			rec.Format = c.format
-			rec.Secrets = state.Secrets{PasswordKey: "present", RetiredPasswordKeys: "old"}
+			rec.Secrets = state.Secrets{PasswordKey: "present", RetiredPasswordKeys: "old", CA: state.DerivedCA{KeyID: "id"}}
+			if c.keyIDOfC == "of the present CA" {
+				rec.Secrets.CA.KeyID = c.keyIDOfC
+			}
 			for name, id := range map[string]string{"a": "id", "b": "id", "c": c.keyIDOfC} {
 				v := obs.Nodes[name]
 				v.Report.KeyID = id

@@ -3,14 +3,17 @@ package operator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -22,6 +25,23 @@ type SecretService struct {
 	leader     Observer
 	keyFile    func() (ca state.DerivedCA, passwordKeys []string)
 	operations *OperationService
+}
+
+// keyReportWait is how long a rotation waits for the nodes to report a key file that has just been copied to them.
+const keyReportWait = 5 * time.Second
+
+// newSecrets returns the secrets that a rotation gives the cluster, or the error of secrets.WithPasswordKeys.
+func (s *SecretService) newSecrets(ctx context.Context, rec *state.Record) (next state.Secrets, err error) {
+	derivedCA, passwordKeys := s.keyFile()
+	fresh := state.Secrets{
+		AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(),
+		Replication: peer.NewSecret(), CA: derivedCA,
+	}
+	clock.PollFor(ctx, keyReportWait, 100*time.Millisecond, func() bool {
+		next, err = secrets.WithPasswordKeys(rec, s.leader.Observed(), fresh, passwordKeys)
+		return !errors.Is(err, secrets.ErrKeyFilesDiffer)
+	})
+	return next, err
 }
 
 // RotateSecrets implements api.SecretService. It is rejected while a node is being removed, because that node would
@@ -36,11 +56,7 @@ func (s *SecretService) RotateSecrets(ctx context.Context, r api.RotateSecretsRe
 			"receive the new tokens and passwords: retry when ramctrl nodes no longer lists it",
 			strings.Join(leaving, ", "))
 	}
-	derivedCA, passwordKeys := s.keyFile()
-	next, err := secrets.WithPasswordKeys(rec, s.leader.Observed(), state.Secrets{
-		AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(),
-		Replication: peer.NewSecret(), CA: derivedCA,
-	}, passwordKeys)
+	next, err := s.newSecrets(ctx, rec)
 	if err != nil {
 		return api.RotationStarted{}, conflict(err)
 	}
