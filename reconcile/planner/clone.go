@@ -256,7 +256,7 @@ func (d *dataPlanner) failsOnDamage(current state.Assignment) bool {
 	}
 	// The node finds the damage minutes before the primary's next survey does. An earlier report may be about another backup.
 	isUnrestorable := report.Problem.Impossible && report.Problem.Step == state.StepRestore
-	if isUnrestorable && report.Serial >= current.Serial {
+	if isUnrestorable && report.ObservedSince(current.Serial) {
 		return true
 	}
 	return d.isDamaged(source.Repository, source.Backup)
