@@ -134,7 +134,9 @@ func (s *server) reload(f pg.ConfigFiles) {
 		if s.settings[name] == v {
 			continue
 		}
-		if known, ok := pg.LookupSetting(name, major); ok && known.Context.NeedsRestart() {
+		// PostgreSQL compares values, so a line that states the built-in default changes nothing.
+		isDefault := name == "shared_buffers" && s.settings[name] == "" && v == "128MB"
+		if known, ok := pg.LookupSetting(name, major); ok && known.Context.NeedsRestart() && !isDefault {
 			s.pendingRestart = append(s.pendingRestart, name)
 			continue
 		}
