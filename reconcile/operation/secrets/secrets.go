@@ -66,8 +66,10 @@ func checkSameKeyFile(rec *state.Record, obs state.Observed, keyID string, hasNe
 		if !view.Reachable || view.Report.KeyID == keyID {
 			continue
 		}
-		hasKey := view.Report.KeyID != ""
-		if hasNewPasswordKey || view.Report.LacksPasswordKey || changesCA && hasKey {
+		passwordKeyIsDisputed := hasNewPasswordKey || view.Report.LacksPasswordKey
+		// A member without a key file implies no other CA.
+		caIsDisputed := changesCA && view.Report.KeyID != ""
+		if passwordKeyIsDisputed || caIsDisputed {
 			return fmt.Errorf("%w, such as the Raft leader and node %s: copy the latest file to every host, and repeat the "+
 				"command", ErrKeyFilesDiffer, name)
 		}
