@@ -68,7 +68,7 @@ func checkOneBackupPerMinute(t *testing.T, c *cluster.Cluster) {
 // awaitBackups waits until the repository contains exactly the given backups, and another job can start.
 func awaitBackups(c *cluster.Cluster, want ...string) {
 	awaitListed(c, want...)
-	awaitNoJob(c) // the job that has deleted the backups goes on to delete their WAL
+	awaitNoJob(c) // the job that has deleted the backups then deletes their WAL
 }
 
 // awaitListed waits until the repository lists exactly the given backups.
