@@ -1,7 +1,6 @@
 package devcluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -69,7 +68,7 @@ func (p *clusterDir) waitError(ctx context.Context, run []*started, reason strin
 // notReady returns the reason why the cluster is not ready, or an empty reason if it is. waiting then has the started
 // nodes that join only on the next apply. A failed request is a reason; only a local failure is an error.
 func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*started, fresh bool) (waiting []string, reason string, err error) {
-	if err := p.copyToken(); err != nil {
+	if err := p.linkToken(); err != nil {
 		return nil, "", err
 	}
 	if !p.formed() {
@@ -161,14 +160,14 @@ func (p *clusterDir) formed() bool {
 	return err == nil
 }
 
-// copyToken copies the admin token to the cluster's directory, because the node that holds the original may be removed.
-// Rotating the cluster's secrets replaces the token, so call copyToken before each use of the copy.
-func (p *clusterDir) copyToken() error { return p.copyFromNode(statedir.AdminToken) }
+// linkToken links the admin token into the cluster's directory. A shell that uses the link follows a rotation of the
+// secrets, which replaces the token. The linked node may have been removed since, so call linkToken before each use.
+func (p *clusterDir) linkToken() error { return p.linkFromNode(statedir.AdminToken) }
 
-// copyFromNode copies the named file from a node's directory to the cluster's directory. It uses the most recently
-// written file, because the file of a stopped node may be outdated. It does nothing if no node has the file or the copy
+// linkFromNode creates a symbolic link in the cluster's directory to the named file of a node. It uses the most recently
+// written file, because the file of a stopped node may be outdated. It does nothing if no node has the file or the link
 // is current.
-func (p *clusterDir) copyFromNode(name string) error {
+func (p *clusterDir) linkFromNode(name string) error {
 	var newest string
 	var written time.Time
 	for _, m := range p.Nodes {
@@ -184,15 +183,11 @@ func (p *clusterDir) copyFromNode(name string) error {
 	if newest == "" {
 		return nil
 	}
-	text, err := os.ReadFile(newest)
-	if err != nil {
-		return err
-	}
-	target := filepath.Join(p.dir, name)
-	if current, err := os.ReadFile(target); err == nil && bytes.Equal(current, text) {
+	link := filepath.Join(p.dir, name)
+	if current, err := os.Readlink(link); err == nil && current == newest {
 		return nil
 	}
-	return renameio.WriteFile(target, text, 0o600, renameio.IgnoreUmask())
+	return renameio.Symlink(newest, link)
 }
 
 // client connects to the given addresses, or to all nodes.
@@ -200,7 +195,7 @@ func (p *clusterDir) client(addrs ...string) (*api.Client, error) {
 	if len(addrs) == 0 {
 		addrs = p.addresses()
 	}
-	if err := p.copyToken(); err != nil {
+	if err := p.linkToken(); err != nil {
 		return nil, err
 	}
 	token, err := os.ReadFile(p.tokenFile())

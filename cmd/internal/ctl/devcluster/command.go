@@ -102,7 +102,8 @@ func (d *dev) envCommand() *cobra.Command {
 		Use:   "env [SPEC]",
 		Short: "Print the environment variables for a dev cluster",
 		Long: `Print shell commands that set RAM_ADDR and RAM_TOKEN_FILE for the dev cluster.
-SPEC is optional if there is only one dev cluster.`,
+SPEC is optional if there is only one dev cluster. Run this again after you
+remove a node, because the token file is a link to that of one node.`,
 		Example: `  eval "$(ramctrl dev env)"`,
 		Args:    cobra.MaximumNArgs(1),
 	}

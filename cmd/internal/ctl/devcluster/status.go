@@ -141,7 +141,7 @@ func (d *dev) env(args []string) error {
 			d.devCommand("up", p))
 	}
 	// ramctrl connect dsn and ramctrl connect psql look for the CA certificates next to the token.
-	if err := errors.Join(p.copyToken(), p.copyFromNode(transport.CABundleFile)); err != nil {
+	if err := errors.Join(p.linkToken(), p.linkFromNode(transport.CABundleFile)); err != nil {
 		return err
 	}
 	if d.Sys.Env("RAM_TOKEN") != "" { // RAM_TOKEN would take precedence over RAM_TOKEN_FILE
