@@ -163,6 +163,10 @@ func TestMarks(t *testing.T) {
 			{At: at(3), Kind: state.EventPrimary, Node: "b"},
 			{At: at(5), Kind: state.EventFailover, Planned: true},
 			{At: at(6), Kind: state.EventPrimary, Node: "a", Planned: true},
+			{At: at(7), Kind: state.EventRestore, Severity: state.Warning, Node: "b"},
+			{At: at(8), Kind: state.EventRestore, Severity: state.Info, Node: "b"},
+			{At: at(9), Kind: state.EventRestore, Severity: state.Info},
+			{At: at(9), Kind: state.EventRestore, Severity: state.Info, Node: "b", Topic: "isolated"},
 		},
 		History: []state.Revision{{Number: 1, At: at(-1)}, {Number: 2, At: at(4), Message: "Raise work_mem\n\nBecause."}},
 	}
@@ -170,6 +174,7 @@ func TestMarks(t *testing.T) {
 		{At: at(3), Kind: MarkFailover, Text: "Failover to b"},
 		{At: at(4), Kind: MarkChange, Text: "Revision 2: Raise work_mem", Revision: 2},
 		{At: at(6), Kind: MarkSwitchover, Text: "Switchover to a"},
+		{At: at(8), Kind: MarkRestore, Text: "Restore, with primary b"},
 	}
 	if diff := cmp.Diff(want, marksSince(rec, at(0))); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)

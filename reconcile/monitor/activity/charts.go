@@ -37,7 +37,7 @@ type Charts struct {
 	Active Series `json:"active"`
 	// Waits divides Active by wait event, largest first. The rare events are combined in a last series, "Other".
 	Waits []WaitSeries `json:"waits"`
-	// Marks are the failovers, switchovers and changes of the spec in the period, oldest first.
+	// Marks are the failovers, switchovers, restores and changes of the spec in the period, oldest first.
 	Marks []Mark `json:"marks"`
 }
 
@@ -67,13 +67,14 @@ type MarkKind string
 const (
 	MarkFailover   MarkKind = "failover"
 	MarkSwitchover MarkKind = "switchover"
+	MarkRestore    MarkKind = "restore"
 	MarkChange     MarkKind = "change"
 )
 
 // Mark is an event that may explain a change of the load.
 type Mark struct {
 	At time.Time `json:"at"`
-	// Kind is "failover", "switchover" or "change".
+	// Kind is "failover", "switchover", "restore" or "change".
 	Kind MarkKind `json:"kind"`
 	Text string   `json:"text"`
 	// Revision is the revision of the spec that a change has applied.
@@ -156,6 +157,9 @@ func marksSince(rec *state.Record, start time.Time) []Mark {
 		if e.Kind == state.EventFailover {
 			replacing = true
 		}
+		if endsRestore(e) {
+			marks = append(marks, Mark{At: e.At, Kind: MarkRestore, Text: "Restore, with primary " + e.Node})
+		}
 		if e.Kind != state.EventPrimary {
 			continue
 		}
@@ -177,4 +181,14 @@ func marksSince(rec *state.Record, start time.Time) []Mark {
 	marks = slices.DeleteFunc(marks, func(m Mark) bool { return m.At.Before(start) })
 	slices.SortStableFunc(marks, func(a, b Mark) int { return a.At.Compare(b.At) })
 	return marks
+}
+
+// endsRestore reports whether the event is that of a restored primary that accepts writes.
+func endsRestore(e state.Event) bool {
+	// The start of a restore is a warning. It gets no mark, because the restore may still be canceled.
+	if e.Kind != state.EventRestore || e.Severity != state.Info {
+		return false
+	}
+	// The end of a copy's isolation has no node, and the end of its condition has a topic.
+	return e.Node != "" && e.Topic == ""
 }

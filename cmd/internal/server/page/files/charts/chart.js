@@ -118,7 +118,7 @@ export function legend(entries) {
   return entries.length > 0 && element("ul", { class: "legend" }, entries.map(item));
 }
 
-const markNames = { failover: "Failover", switchover: "Switchover", change: "Change" };
+const markNames = { failover: "Failover", switchover: "Switchover", restore: "Restore", change: "Change" };
 
 /** Returns the entries of a legend for the kinds of marks that a history has, and for its gaps. */
 export function markEntries(history) {
