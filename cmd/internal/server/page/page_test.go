@@ -279,13 +279,31 @@ func TestADestructiveApprovalShowsWhatItDestroys(t *testing.T) {
 	d.change(func(o *api.Overview) { o.Pending = "first" })
 	d.respond("/pending", `{"kind": "commit", "reasons": ["destroys database store"], "caveat": "Not checked.",
 		"commit": {"id": "1111111", "author": "Ann", "subject": "Drop store"}, "approval": {"commit": "1111111"},
-		"plan": {"summary": {"destructive": true}, "steps": [{"id": "objects", "summary": "update databases",
+		"plan": {"summary": {"destructive": true}, "effects": [{"text": "disconnects the clients of store"}],
+			"steps": [{"id": "objects", "summary": "update databases",
 			"sql": [{"sql": "DROP DATABASE store", "details": ["the database has 7.3 MB and 0 sessions"]}]}]}}`)
 	logIn(p, url+"/changes")
 	awaitText(p, "#waiting", "Not checked.")
 	p.Eval("document.querySelector('button[aria-label=Approve]').click()")
 	awaitText(p, "#dialog", "The database has 7.3 MB and 0 sessions.")
+	awaitText(p, "#dialog", "Disconnects the clients of store")
 	awaitText(p, "#dialog-go.danger", "Approve")
+}
+
+func TestATableInTheNotesKeepsItsColumns(t *testing.T) {
+	p := open(t)
+	d := &ramd{}
+	url := d.start(t).URL
+	const table = "  POOLER  CLIENTS\n  a            12"
+	d.change(func(o *api.Overview) {
+		o.Notes = "  Node b accepts writes.\n\n" + strings.Replace(table, "POOLER", "\x1b[1mPOOLER\x1b[0m", 1)
+	})
+	logIn(p, url)
+	awaitText(p, "#notes p", "Node b accepts writes.")
+	// innerText is the text as it is laid out.
+	if got := p.Eval("document.querySelector('#notes pre')?.innerText ?? ''"); got != table {
+		t.Errorf("got %q, want %q", got, table)
+	}
 }
 
 func TestTheCommandsOfARemedyAreSetAsCode(t *testing.T) {

@@ -16,6 +16,9 @@ export function colored(text) {
   return children;
 }
 
+/** Returns text without its colors. */
+export const uncolored = (text) => text.replaceAll(new RegExp(sequence, "g"), "");
+
 /** Returns preformatted text whose lines wrap with a hanging indent. */
 export function lines(text) {
   return text.trimEnd().split("\n").map(hangingLine);

@@ -53,7 +53,6 @@ export function offer(label, act) {
   button.disabled = false;
   button.textContent = label ?? "";
   button.onclick = act ?? null;
-  $("dialog-cancel").textContent = act ? "Cancel" : "Close";
   if (!dialog.contains(document.activeElement)) $("dialog-cancel").focus();
 }
 

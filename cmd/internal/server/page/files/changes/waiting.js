@@ -72,13 +72,14 @@ function nextStep(command, awaitsApproval) {
 /** Opens the dialog. The request is taken from the same response as the text, even if a newer one arrives. */
 function confirmApproval(reading) {
   const { commit, plan, reasons, summary, approval } = reading.data;
-  const effects = reasons.map((text) => effect({ text }));
+  const reason = (text) => effect({ text });
   openDialog("Approve this commit");
   showContent({
     prompt: "The approval covers only this commit and these effects. A later commit needs its own.",
     details: [
       commitSummary(commit),
-      part("Effects", list("effects", effects)),
+      part("Why it needs approval", list("effects", reasons.map(reason))),
+      part("Effects", list("effects", (plan?.effects ?? []).map(effect))),
       part("What is destroyed", destructiveStatements(plan)),
       part("Changes to the spec", diff(plan?.changes)),
       summary && element("p", { class: "bold" }, sentence(summary)),

@@ -1,11 +1,11 @@
 // The diagram of the cluster: the endpoint and the primary on top, and each standby below its upstream.
 import { buttonFor } from "../actions.js";
-import { colored } from "../ansi.js";
+import { colored, uncolored } from "../ansi.js";
 import { classes, element, shape } from "../dom.js";
 import { counted } from "../format.js";
 import { icon } from "../icons.js";
 import { panel } from "../panel.js";
-import { code, facts, faint, gauge, spoken } from "../widgets.js";
+import { code, facts, faint, gauge, scroller, spoken } from "../widgets.js";
 
 /** Returns the panel for the reading of the overview. lines.js connects its cards. */
 export function picturePanel(reading) {
@@ -19,10 +19,19 @@ export function picturePanel(reading) {
       );
     const lines = shape("svg", { id: "lines", "aria-hidden": "true", "data-drawn-later": true });
     return [
-      overview.notes && element("div", { id: "notes" }, colored(overview.notes)),
+      overview.notes && element("div", { id: "notes" }, overview.notes.split("\n\n").map(note)),
       element("div", { id: "picture" }, lines, endpoint(overview), rowsOf(overview).map(row)),
     ];
   });
+}
+
+/** Returns a paragraph of the notes. A table, which begins with titles in capitals, is aligned with spaces. */
+function note(text) {
+  const [firstLine] = uncolored(text).split("\n");
+  const isTable = /^[A-Z ]+$/.test(firstLine);
+  if (!isTable) return element("p", {}, colored(text));
+  const [firstTitle] = firstLine.trim().split(" ");
+  return scroller(`Table by ${firstTitle.toLowerCase()}`, element("pre", {}, colored(text)));
 }
 
 function consensus({ term, revision, raft }) {
