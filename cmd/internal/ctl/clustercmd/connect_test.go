@@ -101,6 +101,21 @@ func TestDSNWarnsOfADatabaseThatTheSpecDoesNotCreate(t *testing.T) {
 	}
 }
 
+func TestDSNWarnsOfASuperuserAtThePoolers(t *testing.T) {
+	f, s := newCluster(t), ctltest.Spec()
+	s.Pooler = new(spec.NewPooler())
+	s.Roles = []spec.Role{{Name: "app"}, {Name: "dba", Superuser: true}}
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
+	for flags, warns := range map[string]bool{
+		"--pooled --user postgres": true, "--pooled --user dba": true, "--pooled --user app": false, "--user dba": false,
+	} {
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), strings.Fields("dsn "+flags)...)
+		if got.Code != 0 || strings.Contains(got.Stderr, "reject superusers") != warns {
+			t.Errorf("%s: %+v", flags, got)
+		}
+	}
+}
+
 func TestDSNDefaultsToTheOnlyDatabaseOfTheRole(t *testing.T) {
 	f, s := newCluster(t), ctltest.Spec()
 	s.Databases = []spec.Database{

@@ -150,6 +150,9 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	if !ensuresDatabase(resp.Spec, f.dbname) {
 		a.Warn("Database %q may not exist, because the spec does not create it. Check --dbname.", f.dbname)
 	}
+	if f.pooled && isSuperuser(resp.Spec, f.user) {
+		a.Warn("The poolers reject superusers. Omit --pooled for role %q.", f.user)
+	}
 	for _, note := range s.notes {
 		a.Warn("%s", note)
 	}
@@ -171,6 +174,12 @@ func defaultDatabase(c *spec.Cluster, role string) string {
 func ensuresDatabase(c *spec.Cluster, name string) bool {
 	creates := func(db spec.Database) bool { return db.Name == name && db.Ensure != spec.Absent }
 	return name == pg.Database || slices.ContainsFunc(c.Databases, creates)
+}
+
+// isSuperuser reports whether a role is a superuser in every cluster that matches the spec.
+func isSuperuser(c *spec.Cluster, name string) bool {
+	declares := func(r spec.Role) bool { return r.Name == name && r.Superuser }
+	return name == pg.Superuser || slices.ContainsFunc(c.Roles, declares)
 }
 
 func dataNodes(c *spec.Cluster) []spec.Node {
