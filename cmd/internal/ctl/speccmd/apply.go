@@ -46,6 +46,10 @@ place in the cluster, so it continues after Ctrl-C or the failure of any single
 node. Afterwards, ramctrl waits for new poolers to accept connections, and warns
 about any that do not.
 
+SPEC replaces the cluster's whole spec, so a file that is out of date undoes the
+later changes. The plan warns of that only if SPEC equals an earlier revision.
+If others change the spec too, run "ramctrl spec pull" before you edit it.
+
 SPEC has the same defaults as in "ramctrl plan". PLANFILE is a plan saved by
 "ramctrl plan --out". A saved plan is applied exactly as shown, and is rejected
 if the cluster or the file has changed since it was created.
