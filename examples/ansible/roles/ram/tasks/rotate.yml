@@ -48,7 +48,10 @@
         that: ram_same_password_key | bool
         quiet: true
         fail_msg: >-
-          {{ ram_key_copy }} and the file in /etc/ram of this host belong to different clusters. Restore the original.
+          {{ ram_key_copy }} and the file in /etc/ram of this host have different keys for passwords. If you have just
+          added one on the control node with --password-key, repeat the command with -e ram_replace_secrets=true too.
+          Otherwise the control node's file is outdated or belongs to another cluster. Move it out of its directory, and
+          run the playbook again, which then fetches the host's file.
 
     - name: Require the password of the vault, if the key is in one
       ansible.builtin.assert:
