@@ -39,8 +39,9 @@ var ErrRewindImpossible = errors.New("the data directory cannot be rewound and m
 // A crashed server is recovered first. Afterwards the directory has this node's marker and configuration and a
 // standby.signal.
 //
-// The caller must have established that this server wrote the last checkpoint that both servers have (S11). pg_rewind
-// copies only the pages that WAL records name, and a page that is still dirty from replay takes hints without any record.
+// The caller must have established with Compare that the directory cannot follow unchanged, and that this server wrote
+// the last checkpoint that both servers have (S11). pg_rewind copies only the pages that WAL records name, and a page
+// that is still dirty from replay takes hints without any record.
 //
 // It returns ErrRewindImpossible if the caller must clone instead, and datadir.ErrWrongSystem if the primary belongs to
 // another cluster. Any other error may be retried. If pg_rewind is interrupted while copying, no server may be started
@@ -132,7 +133,10 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.checkWALSpace(ctx, o); err != nil {
 		return err
 	}
-	if err := d.prepareBothServers(ctx, o, source, control, timeline); err != nil {
+	if err := d.checkReachesSwitchpoint(ctx, source, control, timeline); err != nil {
+		return err
+	}
+	if err := d.prepareBothServers(ctx, o, control); err != nil {
 		return err
 	}
 	// Keep the segments before the fork open, so that they can be written back if pg_rewind removes them.
@@ -206,33 +210,40 @@ func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSou
 }
 
 // prepareBothServers performs the primary's checkpoint and the directory's recovery, if they are needed.
-func (d dir) prepareBothServers(
-	ctx context.Context, o RewindOptions, source rewindSource, control pg.ControlData, timeline pg.Timeline,
-) error {
+func (d dir) prepareBothServers(ctx context.Context, o RewindOptions, control pg.ControlData) error {
 	// Each may write all of shared_buffers, on a different host.
 	checkpointed := make(chan error, 1)
 	go func() { checkpointed <- d.prepareRewindSource(ctx, o) }()
-	err := d.makeRewindable(ctx, source, control, timeline)
+	var err error
+	if control.State != "shut down" {
+		err = d.recoverSingleUser(ctx, control)
+	}
 	return errors.Join(err, <-checkpointed)
 }
 
-// makeRewindable recovers a directory that was not cleanly shut down. The recovery writes a checkpoint that no other
-// server has. pg_rewind undoes that checkpoint only if it lies beyond the primary's switchpoint, so a directory whose
-// WAL ends before the switchpoint, as after the return to a snapshot, must be re-cloned.
-func (d dir) makeRewindable(ctx context.Context, source rewindSource, control pg.ControlData, timeline pg.Timeline) error {
-	if control.State == "shut down" {
+// checkReachesSwitchpoint returns ErrRewindImpossible if the WAL that the server has written while it ran ends before
+// the primary has left its timeline, as after the return to a snapshot. pg_rewind undoes only records beyond the
+// switchpoint, and reports success if there are none.
+//
+// The check must precede the recovery. That writes checkpoints which no other server has, and one of them can have the
+// position of one of the cluster's.
+func (d dir) checkReachesSwitchpoint(
+	ctx context.Context, source rewindSource, control pg.ControlData, timeline pg.Timeline,
+) error {
+	left, hasLeft := source.history.Switchpoint(timeline)
+	if !hasLeft || control.Checkpoint >= left {
 		return nil
 	}
-	if err := d.recoverSingleUser(ctx, control); err != nil {
-		return err
+	end := control.Checkpoint // a shutdown checkpoint that differs from the primary's record
+	if control.State != "shut down" {
+		var err error
+		if _, end, err = d.WAL.End(ctx); err != nil {
+			return err
+		}
 	}
-	after, err := d.Control.Read(ctx)
-	if err != nil {
-		return err
-	}
-	if left, ok := source.history.Switchpoint(timeline); ok && after.Checkpoint < left {
+	if end < left {
 		return fmt.Errorf("%w: its WAL ends at %s, before %s where the primary left timeline %d", ErrRewindImpossible,
-			after.Checkpoint, left, timeline)
+			end, left, timeline)
 	}
 	return nil
 }

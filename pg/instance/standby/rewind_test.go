@@ -221,8 +221,8 @@ func TestStandbyThatEndsBeforeTheForkFollows(t *testing.T) {
 	wantFollows(t, c, b, 3)
 }
 
-// The recovery before pg_rewind writes a checkpoint before the switchpoint, where the other servers have different WAL.
-// pg_rewind would not detect that difference.
+// The recovery before pg_rewind would write a checkpoint before the switchpoint, where the other servers have different
+// WAL. pg_rewind would not detect that difference.
 func TestPrimaryFromASnapshotBeforeTheForkIsNotRewound(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -233,8 +233,14 @@ func TestPrimaryFromASnapshotBeforeTheForkIsNotRewound(t *testing.T) {
 	end := pgtest.Probe(t, a).LSN
 	pgtest.WaitFor(t, "the WAL on b", func() bool { return pgtest.Probe(t, b).ReplayLSN >= end })
 	failOver(t, a, b, func() { pgtest.Crash(t, a) })
-	err := snapshot.Rewind(t.Context(), rewindOptions(t, snapshot, b))
-	pgtest.WantError(t, err, standby.ErrRewindImpossible, "where the primary left timeline 1")
+	crashed := pgtest.Inspect(t, snapshot)
+	for range 2 { // the agent repeats the action until the leader has assigned a clone
+		err := snapshot.Rewind(t.Context(), rewindOptions(t, snapshot, b))
+		pgtest.WantError(t, err, standby.ErrRewindImpossible, "where the primary left timeline 1")
+	}
+	if now := pgtest.Inspect(t, snapshot); now.Checkpoint != crashed.Checkpoint {
+		t.Errorf("the directory has a new checkpoint at %s", now.Checkpoint)
+	}
 }
 
 // The segments of a timeline that the cluster never had must not outlast the rewind (S11).
