@@ -10,6 +10,8 @@ type WALScan struct {
 	// Last is the last record, or zero if there is none. End is the position that follows it, or the position at which
 	// the scan began.
 	Last, End LSN
+	// Previous is the record that precedes the first one, or zero if the scan has found none.
+	Previous LSN
 	// Checkpoints are the checkpoint records of both kinds, in order.
 	Checkpoints []LSN
 	// Boundaries are the records that a primary writes when it starts or stops, in order: shutdown checkpoints, which
@@ -64,6 +66,9 @@ func ScanWAL(wal WAL, from, to LSN, segmentSize Bytes) WALScan {
 		previous := LSN(binary.NativeEndian.Uint64(r.header[recordPreviousOffset:]))
 		if scan.Last != 0 && previous != scan.Last {
 			return scan
+		}
+		if scan.Last == 0 {
+			scan.Previous = previous
 		}
 		scan.Last = skipPageHeader(scan.End, segmentSize)
 		if r.isXLOG(xlogCheckpointShutdown) || r.isXLOG(xlogCheckpointOnline) {

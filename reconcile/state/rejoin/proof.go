@@ -49,6 +49,8 @@ type Proof struct {
 	Boundary pg.LSN `json:"boundary,omitempty"`
 	// Checkpoint is the earliest checkpoint that the server is known to have written itself, if Custody is Written.
 	Checkpoint pg.Position `json:"checkpoint,omitzero"`
+	// Watched is the latest checkpoint with which ram has seen the server run as its primary.
+	Watched pg.LSN `json:"watched,omitempty"`
 	// ReceivedUpTo is as in pg.DataDirectory.
 	ReceivedUpTo pg.LSN `json:"received_up_to,omitempty"`
 }
@@ -147,11 +149,11 @@ func (p Proof) withStart(h Host) Proof {
 	if h.Start == 0 || h.Server.Guarded {
 		return p // no server has run, or ram has started the server
 	}
-	return p.broken()
+	return p.Break()
 }
 
-// broken returns the proof with broken custody. A refuted proof stays refuted.
-func (p Proof) broken() Proof {
+// Break returns the proof with broken custody. A refuted proof stays refuted.
+func (p Proof) Break() Proof {
 	if p.Custody != Refuted {
 		p.Custody = Broken
 	}
@@ -169,7 +171,7 @@ func (p Proof) withRole(h Host) Proof {
 		if h.Data.RewoundForTerm != 0 {
 			return p // the directory has passed Verify, and keeps the control file of a primary until the server starts
 		}
-		return p.broken() // the server has run as a primary without a grant
+		return p.Break() // the server has run as a primary without a grant
 	}
 	// The WAL of a primary that runs under ram's guard process is the cluster's history, whatever preceded its grant. A
 	// grant alone proves nothing, so unproven WAL stays unproven until then.
@@ -178,7 +180,10 @@ func (p Proof) withRole(h Host) Proof {
 		return p
 	}
 	// Verify permits pg_rewind only after a checkpoint that the server has written itself, so the proof records one.
-	written := Proof{Custody: Written, Start: p.Start}
+	written := Proof{Custody: Written, Start: p.Start, Watched: p.Watched}
+	if isPrimary && h.Data.ControlState == "in production" { // the control file is read after the probe
+		written.Watched = h.Data.Checkpoint
+	}
 	switch {
 	case h.Data.RecoveryTimeline > h.Data.Timeline:
 		// The server has been promoted, and its latest checkpoint is still one that it has replayed.

@@ -17,7 +17,7 @@ func scanOf(wal string) func(from, to pg.LSN) pg.WALScan {
 	return func(from, to pg.LSN) pg.WALScan {
 		scan := pg.WALScan{End: from}
 		for at := from; int(at) <= len(wal) && wal[at-1] != '-' && (to == 0 || at < to); at++ {
-			scan.Last, scan.End = at, at+1
+			scan.Last, scan.End, scan.Previous = at, at+1, from-1
 			if strings.ContainsRune("cS", rune(wal[at-1])) {
 				scan.Checkpoints = append(scan.Checkpoints, at)
 			}
@@ -155,6 +155,11 @@ func TestObserve(t *testing.T) {
 		"a primary keeps its first checkpoint": {
 			written, with(stopped("crrcr", "in production", ramStart), granted), written, pg.WALProven,
 		},
+		"a running primary records its latest checkpoint": {
+			written, with(standby("crrSr"), func(h *rejoin.Host) { h.Granted, h.Server.Recovery, h.Data.ControlState = true, false, "in production" }),
+			rejoin.Proof{Custody: rejoin.Written, Start: ramStart, Checkpoint: written.Checkpoint, Watched: 4},
+			pg.WALProven,
+		},
 		"a promoted server has no checkpoint of its own yet": {
 			received, with(stopped("crrPr", "in production", ramStart), func(h *rejoin.Host) { h.Granted, h.Data.RecoveryTimeline = true, 2 }),
 			rejoin.Proof{Custody: rejoin.Written, Start: ramStart},
@@ -221,6 +226,27 @@ func TestOnlyTheSameWALClearsABoundary(t *testing.T) {
 		got := pending.Compared(pg.WALComparison{Match: match, End: pg.Position{Timeline: 1, LSN: 9}})
 		if got.Standing() != want || got.NeedsComparison() {
 			t.Errorf("after the match %d, the proof is %+v, want the standing %q", match, got, want)
+		}
+	}
+}
+
+func TestUnwatchedStart(t *testing.T) {
+	forked := pg.WALComparison{Fork: pg.Switchpoint{Timeline: 1, LSN: 4}}
+	for name, test := range map[string]struct {
+		wal           string
+		watched, want pg.LSN
+	}{
+		"a crash":               {"crrrcr", 1, 0},
+		"a start after a crash": {"crrrSrS", 1, 5},
+		"a start after a shutdown that was streamed": {"crSrS", 1, 3},
+		"a shutdown that was streamed, and no start": {"crS", 1, 0},
+		"a start that ram has seen":                  {"crSrr", 3, 0},
+		"another start after one that ram has seen":  {"crSrSr", 3, 5},
+		"a promotion": {"crPrr", 1, 0},
+	} {
+		p := rejoin.Proof{Custody: rejoin.Written, Watched: test.watched}
+		if got := p.UnwatchedStart(forked, scanOf(test.wal)); got != test.want {
+			t.Errorf("%s: the start is at %d, want %d", name, got, test.want)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package rejoin
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -73,6 +74,31 @@ func verifyRewind(p Proof, c pg.WALComparison) Verdict {
 		return clone("it was replaced at %s, before its first checkpoint as the primary, so pg_rewind is not safe", c.Fork.LSN)
 	}
 	return Verdict{Repair: Rewind}
+}
+
+// UnwatchedStart returns the first checkpoint from which a former primary may have written WAL beyond the fork in a run
+// that ram has not seen, or zero. c is as for Verify, and scan as in Host. If a commit follows that checkpoint, the
+// caller must Break the proof before Verify.
+//
+// Single-user mode changes neither Host.Start nor the role in the control file. Like every run of a primary, however, it
+// begins with a shutdown checkpoint: that of the previous run, or the one that ends its crash recovery.
+func (p Proof) UnwatchedStart(c pg.WALComparison, scan func(from, to pg.LSN) pg.WALScan) pg.LSN {
+	if p.Custody != Written || c.Fork.LSN == 0 {
+		return 0
+	}
+	diverged := scan(c.Fork.LSN, 0)
+	if diverged.Previous == 0 {
+		return 0 // no WAL follows the fork
+	}
+	// The standbys have received the checkpoint of a clean shutdown, so it is the last record before the fork.
+	for _, s := range []pg.WALScan{scan(diverged.Previous, c.Fork.LSN), diverged} {
+		for _, boundary := range s.Boundaries {
+			if boundary > p.Watched && slices.Contains(s.Checkpoints, boundary) {
+				return boundary
+			}
+		}
+	}
+	return 0
 }
 
 // Repaired returns the proof after a Verdict of Rewind or Follow has been carried out. c is the argument of Verify.

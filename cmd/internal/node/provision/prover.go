@@ -99,11 +99,7 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 		host.MinRecoveryEnd = control.MinRecoveryEnd
 	}
 	var scanErr error
-	host.Scan = func(from, to pg.LSN) pg.WALScan {
-		scan, err := inst.Data.WAL.Scan(ctx, from, to)
-		scanErr = errors.Join(scanErr, err)
-		return scan
-	}
+	host.Scan = scanner(ctx, inst, &scanErr)
 
 	next := p.current
 	if !next.describes(data) {
@@ -126,6 +122,15 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 	observed.Data = nodeplan.WithProof(a, *observed, next.Proof)
 	p.logChange(a, observed.Data.Standing)
 	return nil
+}
+
+// scanner returns rejoin.Host.Scan for an instance. That function adds its errors to *failure.
+func scanner(ctx context.Context, inst *instance.Instance, failure *error) func(from, to pg.LSN) pg.WALScan {
+	return func(from, to pg.LSN) pg.WALScan {
+		scan, err := inst.Data.WAL.Scan(ctx, from, to)
+		*failure = errors.Join(*failure, err)
+		return scan
+	}
 }
 
 // logChange logs when a standby stops counting because of its WAL, and when it counts again.

@@ -26,14 +26,17 @@ func (pr *Provisioner) Rejoin(
 	if err != nil {
 		return agent.Mark(agent.ErrNoPrimary, err)
 	}
-	stored := pr.Prover.current
-	comparison, err := standby.Compare(ctx, inst.Data, options, stored.Proof.CompareFrom())
+	comparison, err := standby.Compare(ctx, inst.Data, options, pr.Prover.current.Proof.CompareFrom())
 	if errors.Is(err, standby.ErrNoSource) {
 		return agent.Mark(agent.ErrNoPrimary, err)
 	}
 	if err != nil {
 		return err
 	}
+	if err := pr.detectUnwatchedCommits(ctx, inst, comparison); err != nil {
+		return err
+	}
+	stored := pr.Prover.current
 	verdict := rejoin.Verify(stored.Proof, comparison)
 	switch verdict.Repair {
 	case rejoin.Follow:
@@ -52,6 +55,23 @@ func (pr *Provisioner) Rejoin(
 	}
 	stored.Proof = stored.Proof.Repaired(verdict, comparison)
 	stored.Writes = nil
+	return pr.Prover.setDurably(inst, stored)
+}
+
+// detectUnwatchedCommits breaks the custody of a former primary that has commits from a run which ram has not seen, as
+// in single-user mode. Such commits have waited for no standby, so the directory must be kept (S7).
+func (pr *Provisioner) detectUnwatchedCommits(ctx context.Context, inst *instance.Instance, c pg.WALComparison) error {
+	stored := pr.Prover.current
+	var scanErr error
+	start := stored.Proof.UnwatchedStart(c, scanner(ctx, inst, &scanErr))
+	if scanErr != nil || start == 0 {
+		return scanErr
+	}
+	writes, err := inst.Data.WAL.Since(ctx, start)
+	if err != nil || writes.Transactions == 0 {
+		return err
+	}
+	stored.Proof = stored.Proof.Break()
 	return pr.Prover.setDurably(inst, stored)
 }
 
