@@ -139,6 +139,17 @@ func (p Proof) Observe(h Host) Proof {
 	return p
 }
 
+// ShutDown returns the proof after ram has stopped the server, if no observation follows. start is as in Host, and c is
+// the control file. The proof then includes the last records, which may be the primary's shutdown checkpoint. After a
+// manual start, only the primary could prove that boundary.
+func (p Proof) ShutDown(start int64, c pg.ControlData) Proof {
+	receivedFromPrimary := p.Custody == Received && start == p.Start && c.State == "shut down in recovery"
+	if receivedFromPrimary && p.End != 0 {
+		p.End = max(p.End, c.MinRecoveryEnd)
+	}
+	return p
+}
+
 // withStart breaks custody if another program has started a server since the last observation.
 func (p Proof) withStart(h Host) Proof {
 	if h.Start == p.Start {

@@ -250,3 +250,23 @@ func TestUnwatchedStart(t *testing.T) {
 		}
 	}
 }
+
+func TestShutDownProvesOnlyWALFromThePrimary(t *testing.T) {
+	const clean = "shut down in recovery"
+	for name, test := range map[string]struct {
+		custody rejoin.Custody
+		start   int64
+		state   string
+		want    pg.LSN
+	}{
+		"a standby of the primary":          {rejoin.Received, ramStart, clean, 9},
+		"a cascading standby":               {rejoin.Relayed, ramStart, clean, 3},
+		"a start that was not observed":     {rejoin.Received, otherStart, clean, 3},
+		"a promotion that was not observed": {rejoin.Received, ramStart, "shut down", 3},
+	} {
+		p := rejoin.Proof{Custody: test.custody, Start: ramStart, End: 3}
+		if got := p.ShutDown(test.start, pg.ControlData{State: test.state, MinRecoveryEnd: 9}).End; got != test.want {
+			t.Errorf("%s: the proof ends at %d, want %d", name, got, test.want)
+		}
+	}
+}

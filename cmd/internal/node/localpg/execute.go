@@ -303,8 +303,11 @@ func (m *Manager) StopServer(ctx context.Context) (stopped bool, _ error) {
 		go m.killIfStuck(watch, inst, rec.Timeouts().Lease)
 	}
 	// The poolers first move their read-only clients to other servers.
-	err = m.control.StopWithoutReaders(ctx, inst)
-	return err == nil, err
+	if err := m.control.StopWithoutReaders(ctx, inst); err != nil {
+		return false, err
+	}
+	m.data.Prover.RecordShutdown(ctx)
+	return true, nil
 }
 
 // killIfStuck kills a server whose shutdown makes no progress for limit, unless ctx is done first.

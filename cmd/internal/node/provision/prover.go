@@ -180,6 +180,25 @@ func (p *Prover) RecordStart(inst *instance.Instance) {
 	p.set(inst, next)
 }
 
+// RecordShutdown extends the proof over the last WAL of a server that ramd has stopped at its own exit. The agent must
+// have stopped. A file that cannot be read leaves the proof unchanged.
+func (p *Prover) RecordShutdown(ctx context.Context) {
+	if p.inst == nil {
+		return
+	}
+	control, err := p.inst.Data.Control.Read(ctx)
+	if err != nil {
+		return
+	}
+	start, err := p.inst.Data.LastStart()
+	if err != nil {
+		return
+	}
+	next := p.current
+	next.Proof = next.Proof.ShutDown(start, control)
+	p.set(p.inst, next)
+}
+
 // load reads the proof of the previous ramd process, once.
 func (p *Prover) load(inst *instance.Instance) error {
 	if p.loaded {
