@@ -28,6 +28,11 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 	old := c.in.OldPrimary.Node
 	previous := c.intactPreviousPrimary()
 	mayUsePrevious := previous != "" && c.in.AcceptLoss
+	kind, risk := "a previous primary", "lose everything that was written since node "+previous+" was the primary"
+	if n, _ := c.promiseOf(previous); n.ReceivedUpTo != 0 {
+		// The node may never have been a primary. It can lack any writes, or have others (S11).
+		kind, risk = "whose WAL is not proven", "use the data of node "+previous+", although "+state.UnprovenWAL
+	}
 	stuck := slices.IndexFunc(c.promised, func(n state.Candidate) bool {
 		return n.Promotable() && n.Replay == state.ReplayStuckAgain
 	})
@@ -43,10 +48,9 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 		c.wait("the reachable nodes must disconnect from the old primary first; %s", problem)
 	case mayUsePrevious && c.in.Target == previous:
 		// The node starts as a standby without a rewind, and can then be chosen.
-		c.branch(previous, fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, previous))
+		c.branch(previous, fmt.Sprintf("%s: node %s, %s, continues with its own data", problem, previous, kind))
 	default:
-		c.wait("%s; %s, or lose everything that was written since node %[3]s was the primary (ramctrl failover "+
-			"--accept-data-loss --to %[3]s)", problem, c.betterRemedies(), previous)
+		c.wait("%s; %s, or %s (ramctrl failover --accept-data-loss --to %s)", problem, c.betterRemedies(), risk, previous)
 	}
 }
 
@@ -109,7 +113,7 @@ func (c *chooser) chooseLastResort() {
 // highest timeline. It returns an empty string if there is none.
 //
 // A previous primary was the primary in an earlier term, and has not been rewound since. It counts only if it has
-// stopped, and its priority permits a promotion.
+// stopped, and its priority permits a promotion. A standby whose WAL is not proven is treated in the same way.
 func (c *chooser) intactPreviousPrimary() string {
 	var latest state.Candidate
 	for _, n := range c.promised {

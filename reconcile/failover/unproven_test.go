@@ -57,3 +57,21 @@ func TestAnUnprovenNodeIsNeverAhead(t *testing.T) {
 		})
 	}
 }
+
+func TestAnUnprovenStandbyIsNotCalledAPreviousPrimary(t *testing.T) {
+	for target, want := range map[string]string{
+		"":  "or use the data of node b, although " + state.UnprovenWAL,
+		"b": "node b, whose WAL is not proven, continues with its own data",
+	} {
+		in := state.FailoverInput{
+			Kind: state.KindFailover, AcceptLoss: true, Target: target, OldPrimary: state.OldPrimary{Node: "a", Dead: true},
+			Nodes: []state.Candidate{{
+				Node: "b", Priority: 100, Reachable: true, Promised: true, NeedsRewind: true, IntactOldPrimary: true,
+				Timeline: 1, ReceivedUpTo: 0x300,
+			}},
+		}
+		if got := failover.ChoosePrimary(in).Reason; !strings.Contains(got, want) {
+			t.Errorf("with the target %q, the reason is %q, want %q in it", target, got, want)
+		}
+	}
+}

@@ -174,7 +174,7 @@ func (r *Record) reportDiverged(at time.Time, cmd BeginFailover) {
 		if a.KeepsOwnHistory() && !r.Assignments[a.Node].KeepsOwnHistory() {
 			r.addEvent(at, Event{
 				Kind: EventFailover, Severity: Warning, Node: a.Node, Reason: cmd.Failover.Reason,
-				Message: fmt.Sprintf("node %s continues with the data that it wrote as a previous primary", a.Node),
+				Message: fmt.Sprintf("node %s continues with its own data, without a rewind", a.Node),
 			})
 		}
 	}
