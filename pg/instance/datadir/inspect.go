@@ -83,8 +83,8 @@ func VersionOf(as sysuser.User, dir string) int {
 
 // Describe reads the version, marker and control file of a data directory. For another major version, it sets only
 // State and Version. It returns an error if PG_VERSION is malformed, if the marker of the node's data directory is
-// damaged and no rewind was interrupted, ErrWALMissing if that directory lacks its WAL, and the errors of ReadMarker
-// and ControlFile.ReadIn.
+// damaged and no rewind was interrupted, ErrWALMissing or ErrTablespaceMissing if that directory is incomplete, and
+// the errors of ReadMarker and ControlFile.ReadIn.
 func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error) {
 	version, _, err := d.User.ReadFile(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
@@ -141,6 +141,13 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	// Check the label before reading the control file, because the server updates the control file first and then
 	// removes the label. In the other order, a backup that is just starting could be mistaken for a former primary.
 	found.BackupLabel = d.has(filepath.Join(dir, "backup_label"))
+	// The replay of a new clone or of a rewound directory may have yet to create or drop a tablespace.
+	isComplete := !found.BackupLabel && !found.Rewinding
+	if dir == d.Path && !found.Copied && isComplete {
+		if err := d.Tablespaces.checkPresent(); err != nil {
+			return pg.DataDirectory{}, err
+		}
+	}
 	control, err := d.Control.ReadIn(ctx, dir)
 	if err != nil && found.SystemID != 0 {
 		// Only an interrupted rewind has set SystemID so far. pg_rewind 13 empties the file before it writes it.

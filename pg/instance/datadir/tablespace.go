@@ -128,6 +128,35 @@ func TablespaceLinks(as sysuser.User, dir string) (map[string]string, error) {
 	return links, nil
 }
 
+// ErrTablespaceMissing is returned for a data directory with a link to a tablespace that has no files of this major
+// version.
+var ErrTablespaceMissing = errors.New("a tablespace is missing")
+
+// checkPresent returns ErrTablespaceMissing if a stopped server lacks a tablespace, as when its disk is not mounted.
+// PostgreSQL would start all the same, and its replay would create the files that it needs, with only the latest pages.
+func (t *Tablespaces) checkPresent() error {
+	links, err := TablespaceLinks(t.dir.User, t.dir.Path)
+	if err != nil && t.dir.CheckStopped() == nil {
+		return err
+	}
+	prefix := TablespacePrefix(t.dir.Major)
+	for _, name := range slices.Sorted(maps.Keys(links)) {
+		entries, err := t.dir.User.WithoutRoot().ReadDir(filepath.Join(t.dir.Path, "pg_tblspc", name))
+		if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), prefix) }) {
+			continue
+		}
+		if t.dir.CheckStopped() != nil {
+			return nil // a running server may be dropping the tablespace
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%w: %v; check its disk", ErrTablespaceMissing, err)
+		}
+		return fmt.Errorf("%w: pg_tblspc/%s links to %s, which has no directory %s*; mount its disk",
+			ErrTablespaceMissing, name, links[name], prefix)
+	}
+	return nil
+}
+
 // HasInPlaceTablespaces reports whether pg_tblspc has a tablespace that is a directory instead of a link. It returns an
 // error if pg_tblspc cannot be read.
 func HasInPlaceTablespaces(as sysuser.User, dir string) (bool, error) {

@@ -2,6 +2,7 @@ package standby_test
 
 import (
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -71,4 +72,24 @@ func TestCloneOfTablespaces(t *testing.T) {
 			t.Errorf("got rows %q, want 1", got)
 		}
 	})
+}
+
+// PostgreSQL starts without the files of a tablespace, and its replay creates those that it needs.
+func TestDirectoryWithoutItsTablespaceIsNotUsed(t *testing.T) {
+	n := pgtest.NewArchivedPrimary(t)
+	disk := n.WithTablespace(t, "disk")
+	n.MustStop(t)
+	pgtest.Inspect(t, n.Node)
+	if err := os.Rename(disk, disk+".unmounted"); err != nil {
+		t.Fatal(err)
+	}
+	_, err := n.Data.Inspect(t.Context())
+	pgtest.WantError(t, err, datadir.ErrTablespaceMissing, "mount its disk")
+	if n.Data.IsReplaceableDamage(err, n.Data.OwnGeneration()) {
+		t.Error("a clone may replace the data directory without a request")
+	}
+	if err := os.Rename(disk+".unmounted", disk); err != nil {
+		t.Fatal(err)
+	}
+	pgtest.Inspect(t, n.Node)
 }
