@@ -74,34 +74,26 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 	return Result{Entry: entry, Fallback: fallback, Warning: r.warning}, err
 }
 
-// connect opens the backup's session. On a primary, it avoids template1, in which a session blocks CREATE DATABASE. ramd
-// uses that database while pg.Database is missing, and for a minute afterwards.
+// connect opens the backup's session. On a primary, that is always in pg.Database, because a session in template1 blocks
+// CREATE DATABASE, and one in any other database keeps its owner from renaming it.
 func (r *Request) connect(ctx context.Context) (*pgx.Conn, error) {
 	conn, err := r.Server.Sessions.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// On a standby, another database would be worse, because replay ends the sessions in one that is dropped.
+	// A standby cannot create a database, and a session in its template1 blocks no statement.
 	if r.Primary != nil || conn.Config().Database == pg.Database {
 		return conn, nil
 	}
-	var other string
-	err = conn.QueryRow(ctx, otherDatabaseQuery, pg.Database).Scan(&other)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return conn, nil // the server has only its templates, so the backup is short
-	}
 	session.Close(conn)
+	// The agent repairs the database too. The repair here can fail because that one was faster, so only the login decides.
+	repairErr := r.Server.Roles.EnsureDatabase(ctx)
+	conn, err = r.Server.Sessions.ConnectTo(ctx, pg.Database)
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(repairErr, err)
 	}
-	return r.Server.Sessions.ConnectTo(ctx, other)
+	return conn, nil
 }
-
-// otherDatabaseQuery selects a database that accepts connections and is no template. It prefers the one that $1 names, and
-// then the oldest, which is least likely to be dropped.
-const otherDatabaseQuery = `
-SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate
-ORDER BY datname <> $1, oid LIMIT 1`
 
 // checkpointTimeout is how long a standby waits for a checkpoint that would only make the backup cheaper.
 const checkpointTimeout = time.Minute

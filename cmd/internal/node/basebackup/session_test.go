@@ -10,19 +10,18 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestABackupHasNoSessionInTheTemplate(t *testing.T) {
+func TestABackupOfThePrimaryHasItsSessionInPostgres(t *testing.T) {
 	f := newFixtureWith(t, pgtest.Major(t))
-	f.exec(t, "CREATE DATABASE app", "CREATE DATABASE later")
-	observer, err := f.primary.Sessions.ConnectTo(t.Context(), "later")
+	f.exec(t, "CREATE DATABASE app")
+	observer, err := f.primary.Sessions.ConnectTo(t.Context(), "app")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer session.Close(observer)
-	for _, c := range []struct{ statement, want string }{
-		{"DROP DATABASE postgres WITH (FORCE)", "app"},
-		{"CREATE DATABASE postgres TEMPLATE template0", "postgres"},
+	for _, statement := range []string{
+		"DROP DATABASE postgres WITH (FORCE)", "ALTER DATABASE postgres ALLOW_CONNECTIONS false",
 	} {
-		if _, err := observer.Exec(t.Context(), c.statement); err != nil {
+		if _, err := observer.Exec(t.Context(), statement); err != nil {
 			t.Fatal(err)
 		}
 		var once sync.Once
@@ -40,8 +39,8 @@ func TestABackupHasNoSessionInTheTemplate(t *testing.T) {
 			})
 		}
 		backUp(t, r, backup.MethodFull, "")
-		if got != c.want {
-			t.Errorf("after %s, the backup's session is in %q, want %q", c.statement, got, c.want)
+		if got != pg.Database {
+			t.Errorf("after %s, the backup's session is in %q, want %q", statement, got, pg.Database)
 		}
 	}
 }
