@@ -138,7 +138,7 @@ func MustLeaveZone(rec *state.Record, obs state.Observed) bool {
 type leaderRank int
 
 const (
-	// poorlyConnected is a voter whose own network would delay every decision, or to which no node can forward a request.
+	// poorlyConnected is a voter whose own network would delay every decision, or to which a node cannot forward requests.
 	poorlyConnected leaderRank = iota
 	onPrimaryHost
 	inPrimaryZone

@@ -27,6 +27,7 @@ type peers struct {
 	transfers atomic.Int32   // of the Raft leadership
 	poolers   leader.Poolers // may be nil
 	pooler    bool           // whether the initial spec has a pooler
+	paused    bool           // whether the cluster is paused at first
 	held      func() bool    // whether the pooler of node c holds its clients; may be nil
 	// checkpoint is leader.Config.PrepareShutdown.
 	checkpoint func(context.Context, string) error
@@ -95,6 +96,9 @@ func leadConverged(t *testing.T, p *peers, silent []string, test func(s *store))
 		s := &store{rec: w.Record, changed: make(chan struct{})}
 		if p.pooler {
 			withPooler(s)
+		}
+		if p.paused {
+			s.rec.Pause = &state.Pause{By: "ann"}
 		}
 		l := leader.New(leader.Config{
 			PrepareShutdown: p.checkpoint,
@@ -326,6 +330,26 @@ func TestTheLeadershipMovesOnlyToANodeThatHasReceivedItsAssignment(t *testing.T)
 			time.Sleep(10 * time.Second)
 			if transferred := p.transfers.Load() > 0; transferred != received {
 				t.Errorf("assignment received: %t, leadership transferred: %t", received, transferred)
+			}
+		})
+	}
+}
+
+func TestAPauseKeepsTheLeaderUnlessItsAPIPortIsBlocked(t *testing.T) {
+	for _, blocked := range []bool{true, false} {
+		// Without the pause, the leadership would leave the primary in both cases.
+		p := &peers{leader: "a", paused: true, edit: func(_ *state.Record, r *state.Report) {
+			r.Links = slices.Clone(r.Links)
+			for i, l := range r.Links {
+				if blocked && l.Link == (state.Link{To: "a", Service: state.ServiceAPI}) {
+					r.Links[i].Error = "i/o timeout"
+				}
+			}
+		}}
+		leadConverged(t, p, nil, func(*store) {
+			time.Sleep(10 * time.Second)
+			if transferred := p.transfers.Load() > 0; transferred != blocked {
+				t.Errorf("API port blocked: %t, leadership transferred: %t", blocked, transferred)
 			}
 		})
 	}

@@ -14,14 +14,14 @@ type Transfer struct {
 	LeavesZone bool
 }
 
-// moveLeadership transfers the Raft leadership if another voter would be a better leader. It does nothing during a
-// pause. A successful transfer ends the round, because this node no longer leads.
+// moveLeadership transfers the Raft leadership if another voter would be a better leader. A successful transfer
+// ends the round, because this node no longer leads.
 func (r *round) moveLeadership() outcome {
 	if !r.driver.MayTransfer() {
 		return proceed
 	}
 	rec := r.driver.Record()
-	if rec.Spec == nil || rec.Pause != nil {
+	if rec.Spec == nil {
 		return proceed
 	}
 	transfer, found := nextLeader(rec, r.driver.Observed(), r.driver.ReadyToDecide())
@@ -46,6 +46,14 @@ func nextLeader(rec *state.Record, obs state.Observed, readyToDecide bool) (t Tr
 		return Transfer{}, false
 	}
 	t = Transfer{To: to, LeavesZone: failover.MustLeaveZone(rec, obs)}
+	// This move cannot wait for the end of a pause or a run, because the request that ends either may not arrive.
+	if readiness.APIIsBlocked(obs, obs.Leader) {
+		t.Reason = "another node cannot connect to the API port of this node"
+		return t, true
+	}
+	if rec.Pause != nil {
+		return Transfer{}, false
+	}
 	if obs.PoorlyConnected(rec, obs.Leader) {
 		t.Reason = "the network of this node loses or delays packets"
 		return t, true
@@ -59,8 +67,5 @@ func nextLeader(rec *state.Record, obs state.Observed, readyToDecide bool) (t Tr
 		return Transfer{}, false
 	}
 	t.Reason = "that node is further from the primary"
-	if readiness.APIIsBlocked(obs, obs.Leader) {
-		t.Reason = "the other nodes cannot connect to the API port of this node"
-	}
 	return t, true
 }

@@ -80,6 +80,20 @@ func TestFaultsBlockedPorts(t *testing.T) {
 		c.Net.Heal()
 		c.AwaitConverged()
 	})
+	c.Part("the API port of the Raft leader, during a pause", func(*testing.T) {
+		leader := c.AwaitLeaderOffPrimary().Raft.Leader
+		c.CtlOK("pause")
+		c.Net.BlockPort(leader, uint16(defaultPorts.API))
+		c.Await("another node leads", func(s status.Status) error {
+			if s.Raft.Leader == leader {
+				return fmt.Errorf("node %s still leads", leader)
+			}
+			return nil
+		})
+		c.Net.Heal()
+		c.CtlOK("resume")
+		c.AwaitConverged()
+	})
 	c.Part("the PostgreSQL port", func(*testing.T) { portBlocked(c, defaultPorts.Postgres, "PostgreSQL port", "automatic +stop") })
 	c.Part("the checks leave no error in the servers' logs", func(t *testing.T) {
 		before := c.serverLog("b")

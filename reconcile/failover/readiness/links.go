@@ -167,30 +167,36 @@ func RamdRefuses(obs state.Observed, node string) bool {
 	return refuses
 }
 
-// APIIsBlocked reports whether at least two reachable nodes can connect to the Raft port of a node but not to its API
-// port, and no node can connect to the API port.
+// APIIsBlocked reports whether some reachable node can connect to the Raft port of a node but not to its API port, and
+// nothing shows that the fault is at the connecting node.
 func APIIsBlocked(obs state.Observed, node string) bool {
 	api := state.Link{To: node, Service: state.ServiceAPI}
 	reachesRaft := state.LinkResult{Link: state.Link{To: node, Service: state.ServiceRaft}}
-	failures := 0
+	var failing []state.Report
+	othersConnect := false
 	for _, view := range obs.Nodes {
 		for _, l := range view.Report.Links {
-			if !view.Reachable || l.Link != api {
-				continue
-			}
-			if l.Error == "" {
-				return false
-			}
-			if isRefused(l) {
+			switch {
+			case !view.Reachable || l.Link != api:
+			case l.Error == "":
+				othersConnect = true
+			case isRefused(l):
 				return false // a refusal only shows that the ramd was not running at the time
-			}
-			// A failure of both ports may date from an outage that has ended.
-			if slices.Contains(view.Report.Links, reachesRaft) {
-				failures++
+			case slices.Contains(view.Report.Links, reachesRaft):
+				// A failure of both ports does not count, because it may date from an outage that has ended.
+				failing = append(failing, view.Report)
 			}
 		}
 	}
-	return failures >= 2 // the failure of a single node could be its own fault
+	if !othersConnect {
+		return len(failing) > 0
+	}
+	// A node that connects to no API port would fail with any other node too.
+	return slices.ContainsFunc(failing, connectsToAnyAPI)
+}
+
+func connectsToAnyAPI(r state.Report) bool {
+	return slices.ContainsFunc(r.Links, func(l state.LinkResult) bool { return l.Service == state.ServiceAPI && l.Error == "" })
 }
 
 // Passed returns state.Report.Links for a node whose connections all work. It is for models of a cluster.
