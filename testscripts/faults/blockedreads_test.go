@@ -56,10 +56,7 @@ func TestFaultsDisksBlockReads(t *testing.T) {
 				}
 			}
 		}
-		c.Until("the report of the primary names the hang", func() bool {
-			problem := c.reportOf(primary).Problem
-			return problem != nil && strings.Contains(problem.Text, "hangs: check the disks")
-		})
+		c.Until("the report of the primary names the hang", func() bool { return c.reportsHang(primary) })
 		resume()
 
 		c.AwaitAcknowledged(w, 20)
@@ -84,6 +81,27 @@ func TestFaultsDisksBlockReads(t *testing.T) {
 		c.CheckLedger(c.CheckRecovered().Primary, w.Stop())
 		c.awaitCheckedFacts(primary)
 	})
+	c.Part("ramd stops although the disks hang", func(*testing.T) {
+		primary := c.awaitStablePrimary()
+		w := c.StartWriter(longTimeout)
+		c.AwaitAcknowledged(w, 20)
+		resume := disks.suspend(c.Nodes()...)
+		defer resume()
+		for _, node := range []string{c.Others(primary)[0], primary} {
+			c.Until("the report of node "+node+" names the hang", func() bool { return c.reportsHang(node) })
+			c.stopRamd(node)
+		}
+		resume()
+		c.Repair()
+		c.AwaitAcknowledged(w, 20)
+		c.CheckLedger(c.CheckRecovered().Primary, w.Stop())
+	})
+}
+
+// reportsHang reports whether the agent of a node is waiting for its disks.
+func (c *Cluster) reportsHang(node string) bool {
+	problem := c.reportOf(node).Problem
+	return problem != nil && strings.Contains(problem.Text, "hangs: check the disks")
 }
 
 // reportOf returns the current report of a node, or the zero value if its ramd does not respond.

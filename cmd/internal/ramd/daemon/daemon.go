@@ -346,7 +346,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		}
 	}()
 	d.membership.Store(m)
-	err = m.run(memberCtx)
+	err = d.runUnlessBlocked(ctx, m, func() error { return m.run(memberCtx) })
 	if ctx.Err() == nil { // otherwise ramd is exiting, and m serves the pending requests
 		d.endMembership(m, err)
 	}

@@ -33,6 +33,9 @@ type localServices struct {
 	endpoint *endpoint.Node
 	// endpointClient sends the endpoint's heartbeats, which must not occupy a connection that the primary's lease needs.
 	endpointClient peer.Client
+
+	// isAbandoned is set if ramd exits while loops still use host and spool, which therefore must not be closed.
+	isAbandoned bool
 }
 
 func (n *localServices) close() {
@@ -40,7 +43,7 @@ func (n *localServices) close() {
 	if n.witness != nil {
 		n.witness.Close()
 	}
-	if n.host != nil {
+	if n.host != nil && !n.isAbandoned {
 		n.spool.Close()
 		n.host.Close()
 	}

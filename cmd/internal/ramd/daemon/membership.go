@@ -86,7 +86,7 @@ func (m *membership) run(ctx context.Context) error {
 	return err
 }
 
-// close releases the resources of openMembership. It must be called after run has returned.
+// close releases the resources of openMembership. It must be called after Daemon.runUnlessBlocked has returned.
 func (m *membership) close(log zerolog.Logger) {
 	m.leaderLoops.runningDeciders.Wait()
 	m.instructor.pushes.Wait()
