@@ -35,6 +35,7 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	}
 	if reason, fault := poorPaths(rec, obs, rec.Primary); reason != "" && !isExcused(rec, obs, fault, stalledFor) {
 		r := replacement{rec: rec, obs: obs, reason: reason}
+		r.rejectsLogins = fault.Rejected() && rec.Format >= state.RejectedLoginsFormat
 		if r.lastWALCanArrive(unconfirmedFor) {
 			// The standbys can still receive the WAL of a clean shutdown, so nothing need be lost.
 			return r.switchOver()
@@ -81,6 +82,8 @@ type replacement struct {
 	// awaitedFor is how long the successor and its standbys must have been able to receive WAL. Otherwise these nodes may
 	// have caused the stall themselves, and it may be about to end.
 	awaitedFor time.Duration
+	// rejectsLogins is state.Failover.RejectedLogins.
+	rejectsLogins bool
 }
 
 // lastWALCanArrive reports whether a switchover is possible: the primary's ramd reports, and its standbys still confirm
@@ -114,6 +117,7 @@ func (r replacement) switchOver() NextAction {
 	}
 	return NextAction{Urgent: true, Evict: begin(r.rec, state.Failover{
 		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: r.rec.Primary, Target: target, Reason: r.reason,
+		RejectedLogins: r.rejectsLogins,
 	})}
 }
 
@@ -135,6 +139,7 @@ func (r replacement) failOver() NextAction {
 	}
 	return NextAction{Begin: begin(r.rec, state.Failover{
 		Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: r.rec.Primary, Target: target, Reason: r.reason,
+		RejectedLogins: r.rejectsLogins,
 	})}
 }
 
@@ -297,6 +302,10 @@ func (r replacement) isBetterPrimary(node string) bool {
 	if obs.Nodes[node].Report.PathTo(node, state.ServiceReplication) != state.PathGood {
 		return false
 	}
+	if r.rejectsLogins && r.hasRejectedLogins(node) {
+		// The standby passes its check only because it has no clients, which would exhaust the limits of its host again.
+		return false
+	}
 	if rec.Unfit.Has(node) || !r.awaitsWAL(node) {
 		// The host fails a requirement of the databases, or the standby may have caused the stall itself.
 		return false
@@ -333,6 +342,26 @@ func (r replacement) isBetterPrimary(node string) bool {
 		}
 	}
 	return len(standbys) >= standbysPerCommit(rec) && 2*votes > len(voters)
+}
+
+// rejectionMemory is how long a node that was replaced for rejected logins does not replace a primary with the same fault.
+const rejectionMemory = time.Hour
+
+// hasRejectedLogins reports whether a node was replaced for rejected logins within rejectionMemory, and every later change
+// of primary had that cause too.
+func (r replacement) hasRejectedLogins(node string) bool {
+	for _, d := range slices.Backward(r.rec.Decisions) {
+		old := d.Input.OldPrimary
+		// The absolute value keeps a clock that was set back from prolonging the memory indefinitely.
+		isRecent := r.obs.Now.Sub(d.At).Abs() < rejectionMemory
+		if !old.RejectedLogins || !isRecent {
+			return false
+		}
+		if old.Node == node {
+			return true
+		}
+	}
+	return false
 }
 
 // stopsCommits reports whether a primary with an unmet need could not commit. Other needs, such as the

@@ -49,6 +49,17 @@ func withView(names string, change func(*state.NodeView)) func(*cluster) {
 	return func(s *cluster) { s.edit(names, change) }
 }
 
+// withReplaced adds a decision for each of some earlier primaries, which were replaced some time ago.
+func withReplaced(nodes string, ago time.Duration, rejectedLogins bool) func(*cluster) {
+	return func(s *cluster) {
+		for name := range strings.FieldsSeq(nodes) {
+			d := state.DecisionRecord{At: s.obs.Now.Add(-ago)}
+			d.Input.OldPrimary = state.OldPrimary{Node: name, RejectedLogins: rejectedLogins}
+			s.rec.Decisions = append(s.rec.Decisions, d)
+		}
+	}
+}
+
 func withoutAutomaticFailover(s *cluster) {
 	c := *s.rec.Spec
 	c.Failover.Automatic = false
@@ -108,6 +119,15 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 		{"the server has been restarted since", "a b c", changes{
 			noLogins, withView("a", func(v *state.NodeView) { v.NewlyWritable = true }),
 		}, stays},
+		{"one standby has rejected them as the primary", "a b c", changes{
+			noLogins, withReplaced("b", time.Minute, true),
+		}, state.KindSwitchover},
+		{"both have", "a b c", changes{noLogins, withReplaced("b c", time.Minute, true)}, stays},
+		{"an hour ago", "a b c", changes{noLogins, withReplaced("b c", time.Hour, true)}, state.KindSwitchover},
+		{"before a change with another cause", "a b c", changes{
+			noLogins, withReplaced("b c", time.Minute, true), withReplaced("b", time.Second, false),
+		}, state.KindSwitchover},
+		{"the present fault is another", "a b c", changes{lossy, withReplaced("b c", time.Minute, true)}, state.KindSwitchover},
 		{"a witness cannot log in", "a b w(wal)", changes{withFailedLogins("b", "a", noMemory)}, state.KindSwitchover},
 		{"the only standby fails its own check", "a b w(wal)", changes{
 			withFailedLogins("b", "a", noMemory), withPaths("b", "b", state.PathSuspect),
@@ -182,6 +202,19 @@ func TestASwitchoverOverPoorPathsBecomesAFailover(t *testing.T) {
 	s.obs.Primary.FailoverFor = 2 * time.Second
 	if next := failover.Decide(s.rec, s.obs); next.Begin == nil || next.Begin.Failover.Kind != state.KindFailover {
 		t.Errorf("after two seconds: got %+v, want a failover", next)
+	}
+}
+
+func TestRejectedLoginsAreStoredOnlyInTheirFormat(t *testing.T) {
+	for format, want := range map[int]bool{state.RejectedLoginsFormat - 1: false, state.RejectedLoginsFormat: true} {
+		s := newCluster(t, "a b c", "")
+		s.rec.Format = format
+		s.edit("a", func(v *state.NodeView) { v.NewlyWritable = false })
+		withFailedLogins("b c", "a", pg.CannotFork)(s)
+		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.Decide(s.rec, s.obs).Evict})
+		if got := failover.GatherInput(s.rec, s.obs).OldPrimary.RejectedLogins; got != want {
+			t.Errorf("format %d: the input of the decision has the cause: %t, want %t", format, got, want)
+		}
 	}
 }
 

@@ -104,6 +104,8 @@ type OldPrimary struct {
 	Inherited Inheritance `json:"inherited,omitzero" since:"9"`
 	// RestartedBefore is set if the node was also restarted as the primary at the beginning of its own term.
 	RestartedBefore bool `json:"restarted_before,omitempty"`
+	// RejectedLogins is Failover.RejectedLogins. It has no effect on the choice.
+	RejectedLogins bool `json:"rejected_logins,omitempty" since:"9"`
 }
 
 // Inheritance is the WAL with which a standby was chosen as the primary. That WAL has every write of earlier terms that

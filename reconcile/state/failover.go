@@ -53,7 +53,12 @@ type Failover struct {
 	// Transfers are the transfers that have stalled, or have reached the end of the archive, since the latest request of
 	// an operator.
 	Transfers []EndedTransfer `json:"transfers,omitempty"`
+	// RejectedLogins is set if the cause is that the old primary has rejected every login.
+	RejectedLogins bool `json:"rejected_logins,omitempty" since:"9"`
 }
+
+// RejectedLoginsFormat is the first format with Failover.RejectedLogins.
+const RejectedLoginsFormat = 9
 
 // BeginFailover begins a failover in the next term. If one is already in progress, the command updates it, for example
 // when the old primary has stopped, or when an operator names a target or accepts data loss.

@@ -37,6 +37,7 @@ func (in FailoverInput) WithTerms(r *Record) FailoverInput {
 	in.Transfers = failover.Transfers
 
 	old.Node = failover.OldPrimary
+	old.RejectedLogins = failover.RejectedLogins
 	old.Timeline = r.Assignments[failover.OldPrimary].Grant.Timeline
 
 	// last is the decision of the previous failover, as completeFailover has stored it. It is zero if there is none.

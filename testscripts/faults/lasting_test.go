@@ -76,6 +76,23 @@ func TestFaultsThatLast(t *testing.T) {
 		c.AwaitConverged()
 		c.checkNewPrimaries(before, 0)
 	})
+	c.Part("a limit that follows the primary moves it once to each node", func(t *testing.T) {
+		testenv.Nightly(t)
+		c.awaitStablePrimary()
+		before := c.LastEvent()
+		// A switchover restarts the old primary, which ends its limit, as the departure of its clients would.
+		for range 2 {
+			old := c.awaitStablePrimary()
+			c.must(c.limitProcesses(old))
+			c.AwaitNewPrimary(old)
+		}
+		c.must(c.limitProcesses(c.awaitStablePrimary()))
+		c.AwaitHealthFailure("cannot start a process")
+		time.Sleep(2 * c.timing.Lease) // the duration of the fault
+		c.Repair()
+		c.AwaitConverged()
+		c.checkNewPrimaries(before, 2)
+	})
 }
 
 // Commits need a standby that has lost its data, and whose clone cannot begin.
