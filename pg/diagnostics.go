@@ -11,6 +11,9 @@ type Diagnostics struct {
 	// XID and MultiXact describe the database that is closest to the wraparound of each counter.
 	XID       DatabaseAge `json:"xid,omitzero"`
 	MultiXact DatabaseAge `json:"multixact,omitzero"`
+	// MultiXactMembers is the size of pg_multixact/members. It is zero on a standby, and from PostgreSQL 19 on, where that
+	// storage cannot wrap around.
+	MultiXactMembers MemberSpace `json:"multixact_members,omitempty" since:"9"`
 	// Horizon is the object that holds back VACUUM the most. It is nil if that object is younger than MinHorizonAge, and on
 	// a standby without hot_standby_feedback.
 	Horizon *Horizon `json:"horizon,omitempty"`
@@ -85,6 +88,24 @@ func (a DatabaseAge) Overdue() bool {
 
 // Critical reports whether PostgreSQL rejects writes, or is about to.
 func (a DatabaseAge) Critical() bool { return a.Age >= criticalAge }
+
+// MemberSpace is the storage that the members of all multixacts occupy, in bytes. It can be used up long before the
+// multixact IDs are, and PostgreSQL then rejects a lock on a row that another transaction has locked too.
+//
+// See https://www.postgresql.org/docs/18/routine-vacuuming.html#VACUUM-FOR-MULTIXACT-WRAPAROUND.
+type MemberSpace int64
+
+// maxMemberSpace is the approximate size at which that storage wraps around.
+const maxMemberSpace = 20 << 30
+
+// Percent returns the share of the possible storage that is used.
+func (s MemberSpace) Percent() int64 { return int64(s) * 100 / maxMemberSpace }
+
+// Overdue reports whether the storage has grown far beyond the half at which autovacuum begins to free it.
+func (s MemberSpace) Overdue() bool { return s.Percent() >= 75 }
+
+// Critical reports whether PostgreSQL rejects new multixacts, or is about to.
+func (s MemberSpace) Critical() bool { return s.Percent() >= 95 }
 
 // HorizonKind is a kind of object that keeps VACUUM from freezing rows.
 type HorizonKind string

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
-// These queries read only shared memory and small shared catalogs, and assign no transaction ID.
+// These queries read only shared memory, small shared catalogs and one directory, and assign no transaction ID.
 const (
 	// Databases that accept no connections are included. A database left invalid by an interrupted DROP DATABASE
 	// (datconnlimit -2) is not: it is never vacuumed, and PostgreSQL disregards its age.
@@ -28,6 +28,11 @@ SELECT x.datname, x.age, current_setting('autovacuum_freeze_max_age')::bigint,
   m.datname, m.age, current_setting('autovacuum_multixact_freeze_max_age')::bigint
 FROM (SELECT datname, age(datfrozenxid) FROM valid ORDER BY 2 DESC, 1 LIMIT 1) x,
   (SELECT datname, mxid_age(datminmxid) AS age FROM valid ORDER BY 2 DESC, 1 LIMIT 1) m`
+
+	// A full file has 32 pages. Counting the files is much cheaper than reading their sizes.
+	membersQuery = `
+SELECT count(*) * 32 * current_setting('block_size')::bigint FROM pg_ls_dir('pg_multixact/members')
+WHERE NOT pg_is_in_recovery() AND current_setting('server_version_num')::int < 190000`
 
 	checksumsQuery = `
 SELECT coalesce(sum(checksum_failures), 0)::bigint, coalesce((array_agg(datname ORDER BY checksum_failures DESC))[1], '')
@@ -115,6 +120,7 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 		return row.Scan(&d.XID.Database, &d.XID.Age, &d.XID.FreezeMaxAge,
 			&d.MultiXact.Database, &d.MultiXact.Age, &d.MultiXact.FreezeMaxAge)
 	})
+	batch.Queue(membersQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&d.MultiXactMembers) })
 	batch.Queue(loadQuery).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&d.Load.At, &d.Load.Connections, &d.Load.MaxConnections, &d.Load.Commits)
 	})

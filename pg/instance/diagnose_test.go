@@ -174,3 +174,30 @@ func TestDiagnose(t *testing.T) {
 		}
 	})
 }
+
+func TestDiagnoseMeasuresTheMembersOfMultixacts(t *testing.T) {
+	n := pgtest.StartPrimary(t)
+	// Each subtransaction locks the row more strongly than its parent, so every row gets a multixact with two members.
+	n.SQL(t, "CREATE TABLE public.locked AS SELECT generate_series(1, 30000) AS id")
+	n.SQL(t, "CREATE INDEX ON public.locked (id)")
+	n.SQL(t, `DO $$ BEGIN
+  PERFORM FROM public.locked FOR KEY SHARE;
+  FOR i IN 1..30000 LOOP
+    BEGIN PERFORM FROM public.locked WHERE id = i FOR UPDATE; RAISE division_by_zero; EXCEPTION WHEN division_by_zero THEN END;
+  END LOOP;
+END $$`)
+	n.SQL(t, "CHECKPOINT")
+	d, err := n.Monitor.Diagnose(t.Context(), instance.RoleSettingFilter{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The first of the two files is full.
+	want := n.SQL(t, "SELECT 2 * max((pg_stat_file('pg_multixact/members/' || name)).size) "+
+		"FROM pg_ls_dir('pg_multixact/members') name")
+	if pg.ParseRelease(n.SQL(t, "SHOW server_version")).Major() >= 19 {
+		want = "0"
+	}
+	if got := fmt.Sprint(d.MultiXactMembers); got != want {
+		t.Errorf("the members occupy %s bytes, want %s", got, want)
+	}
+}

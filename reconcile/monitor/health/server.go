@@ -17,7 +17,8 @@ var serverRules = []rule{
 	{
 		code: "wraparound",
 		meaning: "A database has used a billion transaction IDs or multixact IDs, and 100 million more than " +
-			"autovacuum's freeze limit. It is an error at two billion.",
+			"autovacuum's freeze limit. It is an error at two billion. For the storage of multixact members, the limits are " +
+			"75% and 95%.",
 		remedy: "Remove the holder that the message names, and run `VACUUM` in that database. A failover does not " +
 			"help.",
 		onServer: onPrimary(checkWraparound), title: "is approaching wraparound",
@@ -140,7 +141,7 @@ func onPrimary(check func(*spec.Cluster, state.Report) List) func(*spec.Cluster,
 
 func checkWraparound(c *spec.Cluster, r state.Report) List {
 	d, severity := r.Diagnostics, state.Warning
-	if d.XID.Critical() || d.MultiXact.Critical() {
+	if d.XID.Critical() || d.MultiXact.Critical() || d.MultiXactMembers.Critical() {
 		severity = state.Failure
 	}
 	var parts []string
@@ -156,6 +157,11 @@ func checkWraparound(c *spec.Cluster, r state.Report) List {
 	}
 	describe(d.XID, "transaction IDs", remedy)
 	describe(d.MultiXact, "multixact IDs", "end old and prepared transactions, and run VACUUM there")
+	if d.MultiXactMembers.Overdue() {
+		parts = append(parts, fmt.Sprintf("multixacts have used %d%% of the storage for their members before wraparound, which "+
+			"stops shared row locks: end old and prepared transactions, and run VACUUM FREEZE in database %s",
+			d.MultiXactMembers.Percent(), d.MultiXact.Database))
+	}
 	return condition(severity, strings.Join(parts, "; "), "")
 }
 
