@@ -2,14 +2,11 @@ package wal
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // DatabaseCopy is a database that was copied as files: by CREATE DATABASE with the strategy FILE_COPY, the only one before
@@ -25,8 +22,8 @@ func (c DatabaseCopy) String() string {
 }
 
 // CopyFinder finds a DatabaseCopy whose source has changed afterwards. The WAL has no content for such a copy, so recovery
-// copies the source again. It gets the wrong data if a base backup has read the source after the change. A CopyFinder is not
-// safe for concurrent use.
+// copies the source again. It gets the wrong data if a base backup or pg_rewind has read the source after the change. A
+// CopyFinder is not safe for concurrent use.
 //
 // See https://www.postgresql.org/docs/current/continuous-archiving.html#CONTINUOUS-ARCHIVING-CAVEATS.
 type CopyFinder struct {
@@ -78,19 +75,30 @@ func (f *CopyFinder) Outdated(end pg.LSN) (copies []DatabaseCopy) {
 	return slices.Compact(copies)
 }
 
-// CheckClone returns an error if a base backup that began at start has an outdated DatabaseCopy, or if its WAL cannot be
-// read. dir is its directory pg_wal, which is read as user.
+// CheckCopies returns an error if a clone or a rewound directory has an outdated DatabaseCopy, or if its WAL cannot be read.
+// Its recovery begins at start. segments names the WAL from there to the end of the copying, in order, and open opens one of
+// them.
 //
 // Otherwise it returns the OIDs of the databases from which recovery makes lasting copies. The caller must check that the
-// server still has them, because the record of a removal follows it, and so may be beyond the end of the backup.
-func CheckClone(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) (sources []uint32, _ error) {
+// server still has them, because the record of a removal follows it, and so may be beyond those segments.
+func CheckCopies(
+	start pg.LSN, id pg.SystemID, segments []string, open func(name string) (io.ReadCloser, error),
+) (sources []uint32, _ error) {
 	f := NewCopyFinder(start)
-	if err := f.scanDirectory(ctx, user, dir, id); err != nil {
-		return nil, fmt.Errorf("read the WAL of the clone: %w", err)
+	for _, name := range segments {
+		segment, err := open(name)
+		if err != nil {
+			return nil, fmt.Errorf("open WAL segment %s: %w", name, err)
+		}
+		err = f.Scan(segment, name, id)
+		segment.Close()
+		if err != nil {
+			return nil, err
+		}
 	}
 	const end = ^pg.LSN(0) // a standby replays all WAL
 	if copies := f.Outdated(end); len(copies) > 0 {
-		return nil, fmt.Errorf("during the clone, %s; the clone may have the wrong data, and has to be repeated", copies[0])
+		return nil, fmt.Errorf("%s, which recovery cannot repeat", copies[0])
 	}
 	for _, c := range f.created {
 		if c.existsAt(end) && !slices.Contains(sources, c.source.database) {
@@ -98,33 +106,6 @@ func CheckClone(ctx context.Context, user sysuser.User, dir string, start pg.LSN
 		}
 	}
 	return sources, nil
-}
-
-// scanDirectory calls Scan for the segments in dir.
-func (f *CopyFinder) scanDirectory(ctx context.Context, user sysuser.User, dir string, id pg.SystemID) error {
-	entries, err := user.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	// The order of the names is that of the WAL, even if a clone of a standby continues on a later timeline.
-	for _, entry := range entries {
-		if file, err := pg.ParseWALFile(entry.Name()); err != nil || file.Kind != pg.WALSegment {
-			continue
-		}
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		segment, err := user.OpenRegular(filepath.Join(dir, entry.Name()))
-		if err != nil {
-			return err
-		}
-		err = f.Scan(segment, entry.Name(), id)
-		segment.Close()
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // NewTablespace returns the OID of a tablespace that the segments so far create, or zero. Recovery creates it at the same

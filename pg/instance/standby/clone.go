@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
@@ -43,9 +42,8 @@ type CloneOptions struct {
 	// Retain and Diverged are as in datadir.Build.
 	Retain   string
 	Diverged *pg.DivergedWAL
-	// CheckWAL, if not nil, is called with the clone's pg_wal and the position at which its recovery begins. If it returns
-	// an error, or the OID of a database that the source no longer has, the clone is discarded.
-	CheckWAL func(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) ([]uint32, error) `json:"-"`
+	// CheckWAL may be nil. A clone that does not pass it is discarded.
+	CheckWAL WALCheck `json:"-"`
 	// Progress is called about every second with the copied bytes and the estimated total. It
 	// may be nil.
 	Progress func(done, total pg.Bytes) `json:"-"`
@@ -128,25 +126,9 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, source
 	if copied.SystemID != o.SystemID {
 		return datadir.WrongSystem("the new clone", copied.SystemID, o.SystemID)
 	}
-	if err := d.checkWAL(ctx, data, o); err != nil {
-		return err
+	if err := d.checkClonedWAL(ctx, data, o); err != nil {
+		return fmt.Errorf("the clone may have the wrong data, and has to be repeated: %w", err)
 	}
 	d.Logger.Info().Str("source", o.Source["host"]).Bool("compressed", backup.compress).Msg("received a clone")
 	return nil
-}
-
-// checkWAL calls o.CheckWAL for the clone in data.
-func (d dir) checkWAL(ctx context.Context, data string, o CloneOptions) error {
-	if o.CheckWAL == nil {
-		return nil
-	}
-	start, err := d.WAL.LabelStartIn(data)
-	if err != nil {
-		return err
-	}
-	templates, err := o.CheckWAL(ctx, d.User, filepath.Join(data, "pg_wal"), start, o.SystemID)
-	if err != nil || len(templates) == 0 {
-		return err
-	}
-	return d.checkTemplates(ctx, o, templates)
 }

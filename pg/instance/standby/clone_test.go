@@ -7,14 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/standby"
@@ -298,57 +296,4 @@ func TestBuildOfAnotherProcessIsNotRemoved(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(b.BuildData(), "base")); err != nil {
 		t.Error("the files of the other process were removed:", err)
 	}
-}
-
-func TestACloneThatMayLackADatabaseFails(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
-	a := pgtest.NewArchivedPrimary(t)
-	a.WithTablespace(t, "space")
-	if err := a.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
-		t.Fatal(err)
-	}
-	a.SQL(t, "CREATE DATABASE moved")
-
-	// These sparse files prolong the clone by two minutes, or until they are removed.
-	padding := make([]string, 1000)
-	for i := range padding {
-		padding[i] = filepath.Join(a.DataDir(), "padding"+strconv.Itoa(i))
-		if err := errors.Join(os.WriteFile(padding[i], nil, 0o644), os.Truncate(padding[i], int64(4*pg.MB))); err != nil {
-			t.Fatal(err)
-		}
-	}
-	b, slow := pgtest.New(t, "b"), pgtest.CloneOptions(t, a.Node)
-	slow.MaxRate = 32 * pg.MB
-	slow.CheckWAL = wal.CheckClone
-	cloned := make(chan error, 1)
-	go func() { cloned <- b.Clone(t.Context(), slow) }()
-	pgtest.WaitFor(t, "the transfer of files", func() bool {
-		return a.SQL(t, "SELECT count(*) FROM pg_stat_progress_basebackup WHERE backup_streamed > 0") == "1"
-	})
-	a.SQL(t, "ALTER DATABASE moved SET TABLESPACE space")
-	for _, name := range padding {
-		if err := os.Remove(name); err != nil {
-			t.Fatal(err)
-		}
-	}
-	oid := a.SQL(t, "SELECT oid::text FROM pg_database WHERE datname = 'moved'")
-	if err := <-cloned; err == nil || !strings.Contains(err.Error(), "with OID "+oid+" was moved") {
-		t.Fatalf("Clone() = %v, want an error about database %s", err, oid)
-	}
-	// The WAL lacks the record of a drop that is still in progress, so the source is asked for the templates.
-	const template1, dropped = 1, 99999
-	for _, template := range []uint32{dropped, template1} {
-		o := pgtest.CloneOptions(t, a.Node)
-		o.CheckWAL = func(ctx context.Context, user sysuser.User, dir string, start pg.LSN, id pg.SystemID) ([]uint32, error) {
-			_, err := wal.CheckClone(ctx, user, dir, start, id)
-			return []uint32{template}, err
-		}
-		err := b.Clone(t.Context(), o)
-		if isRejected := err != nil && strings.Contains(err.Error(), "is being dropped"); isRejected != (template == dropped) {
-			t.Errorf("with the template %d, Clone() = %v", template, err)
-		}
-	}
-	b.MustStart(t)
 }

@@ -71,11 +71,17 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 			err = fmt.Errorf("%w: %w", ErrRewindImpossible, err)
 		}
 		return errors.Join(err, d.cancelRewind(files))
-	case begun:
-		// pg_rewind may have removed segments that the rewound server needs, and left others that it must not replay.
-		return wal.prepareRecovery(hasArchive)
+	case !begun:
+		return nil // pg_rewind has found that no rewind is required
 	}
-	return nil // pg_rewind has found that no rewind is required
+	// pg_rewind may have removed segments that the rewound server needs, and left others that it must not replay.
+	if err := wal.prepareRecovery(hasArchive); err != nil {
+		return err
+	}
+	if err := wal.check(ctx, o); err != nil {
+		return fmt.Errorf("%w: it may have the wrong data after pg_rewind: %w", ErrRewindImpossible, err)
+	}
+	return nil
 }
 
 // flushRewound flushes the file systems that were opened before pg_rewind ran, and those of the tablespaces that it has

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -25,6 +26,10 @@ type RewindOptions struct {
 	// RestoreWAL lets pg_rewind fetch missing WAL with the restore_command of the directory's
 	// configuration.
 	RestoreWAL bool
+	// CheckWAL may be nil. A rewound directory that does not pass it must be re-cloned.
+	CheckWAL WALCheck `json:"-"`
+	// OpenArchived opens a segment in the archive, for CheckWAL. It is nil if there is no archive.
+	OpenArchived func(ctx context.Context, name string) (*os.File, error) `json:"-"`
 	// KeepWAL, if not empty, makes Rewind preserve diverged WAL next to the data directory, provided that the WAL
 	// contains transactions. The value is recorded as the reason.
 	KeepWAL string

@@ -66,8 +66,10 @@ func (w *rewindWAL) path(name string) string { return filepath.Join(w.dir.Path, 
 func (w *rewindWAL) numberAt(lsn pg.LSN) uint64 { return uint64(lsn) / uint64(w.segmentSize) }
 
 // segmentPath returns the file that holds a segment of the primary's history.
-func (w *rewindWAL) segmentPath(number uint64) string {
-	return w.path(pg.SegmentName(w.history.SegmentTimeline(number, w.segmentSize), number, w.segmentSize))
+func (w *rewindWAL) segmentPath(number uint64) string { return w.path(w.segmentName(number)) }
+
+func (w *rewindWAL) segmentName(number uint64) string {
+	return pg.SegmentName(w.history.SegmentTimeline(number, w.segmentSize), number, w.segmentSize)
 }
 
 // prepareRecovery provides the WAL that the rewound server needs to become consistent. It returns ErrRewindImpossible

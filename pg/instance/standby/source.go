@@ -121,28 +121,6 @@ func (d dir) connectToSource(ctx context.Context, o CloneOptions) (*pgx.Conn, er
 	return login.connect(ctx, d.Major)
 }
 
-// checkTemplates returns an error unless the source still has the databases with the given OIDs.
-func (d dir) checkTemplates(ctx context.Context, o CloneOptions, oids []uint32) error {
-	conn, err := d.connectToSource(ctx, o)
-	if err != nil {
-		return fmt.Errorf("check the templates that were copied during the clone: %w", err)
-	}
-	defer session.Close(conn)
-	limited, cancel := context.WithTimeout(ctx, slotTimeout)
-	defer cancel()
-	// DROP DATABASE sets this limit before it removes any file.
-	const query = "SELECT count(*) FROM pg_database WHERE oid = ANY ($1) AND datconnlimit <> -2"
-	var remaining int
-	if err := conn.QueryRow(limited, query, oids).Scan(&remaining); err != nil {
-		return fmt.Errorf("check the templates that were copied during the clone: %w", err)
-	}
-	if remaining < len(oids) {
-		return errors.New("during the clone, a database was copied as files from a template that is being dropped; " +
-			"the clone may have the wrong data, and has to be repeated")
-	}
-	return nil
-}
-
 // AcceptsPassword reports whether a server accepts a replication connection with the given password. It returns an
 // error if the connection fails for any reason other than a wrong password.
 func AcceptsPassword(ctx context.Context, source pg.Conninfo, password string) (bool, error) {

@@ -213,6 +213,12 @@ func (ar *Archive) EnableRestoreCommand() (enabled bool, disable func()) {
 	}
 }
 
+// OpenForRewind returns an archived file, which the caller must close. It may be called only while EnableRestoreCommand is
+// in effect. It returns wal.ErrNotFound if the archive lacks the file.
+func (ar *Archive) OpenForRewind(ctx context.Context, name string) (*os.File, error) {
+	return ar.service.Load().fetch(ctx, name)
+}
+
 // AwaitBacklog waits until all currently completed WAL files have been archived. It returns an error if that takes
 // longer than timeout, or if the WAL service has not started.
 func (ar *Archive) AwaitBacklog(ctx context.Context, timeout time.Duration) error {

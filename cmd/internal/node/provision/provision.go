@@ -70,7 +70,7 @@ func (pr *Provisioner) Clone(
 	o := standby.CloneOptions{
 		Generation: a.Data.Generation, SystemID: a.SystemID, SourceNode: a.Upstream().Node,
 		Source: pr.env.UpstreamConninfo(a, state.ReplicationRole), Slot: a.Upstream().Slot,
-		Password: secrets.Replication, SuperuserPassword: secrets.Superuser, CheckWAL: wal.CheckClone,
+		Password: secrets.Replication, SuperuserPassword: secrets.Superuser, CheckWAL: wal.CheckCopies,
 		Files: pr.env.InitialConfig(inst, a), Progress: progress, Retain: retain, Diverged: diverged,
 	}
 	if a.Cascaded() {

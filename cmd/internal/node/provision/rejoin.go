@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/reconcile/agent"
@@ -92,6 +93,10 @@ func (pr *Provisioner) rewind(ctx context.Context, inst *instance.Instance, a st
 	// With a reason, the WAL that the rewind discards is saved, because it may have acknowledged commits.
 	o.KeepWAL = pr.keepWALReason(ctx, a)
 	o.RestoreWAL = restoreWAL
+	o.CheckWAL = wal.CheckCopies
+	if restoreWAL {
+		o.OpenArchived = pr.archive.OpenForRewind
+	}
 	err := inst.Rewind(ctx, o)
 	if errors.Is(err, standby.ErrRewindImpossible) {
 		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
