@@ -13,6 +13,10 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// ErrDoubt is returned if databases or tablespaces have changed during a backup in a way that recovery may be unable to
+// repeat. No verification could tell whether such a backup has the right data. Another attempt may succeed.
+var ErrDoubt = errors.New("the backup may not restore to the server's data")
+
 var (
 	errTimelineChanged = errors.New("the server's timeline changed during the backup (failover or promotion)")
 	errDamagedPages    = errors.New("data pages of the server are damaged")
@@ -43,6 +47,9 @@ func nextAction(err error) string {
 	}
 	if errors.Is(err, errDamagedPages) {
 		return "restore them from an older backup or another node; ramd's log names more of them"
+	}
+	if errors.Is(err, ErrDoubt) {
+		return "take a backup while no tablespace is created, and no database is moved or copied as files"
 	}
 	if serverError, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return serverAction(serverError)

@@ -83,10 +83,8 @@ func (c *copier) run(ctx context.Context) (err error) {
 	if err := wal.finish(ctx); err != nil {
 		return err
 	}
-	if doubt := wal.doubt(); doubt != "" && c.Doubt != nil {
-		if err := c.Doubt(doubt); err != nil {
-			return err
-		}
+	if err := wal.checkRepeatable(); err != nil {
+		return err
 	}
 	if err := c.addContent("backup_label", end.label); err != nil {
 		return err

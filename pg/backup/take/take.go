@@ -54,10 +54,7 @@ type Options struct {
 	// Progress, if not nil, is called at most every 200 ms with the bytes that are done and the total, both without WAL.
 	// Calls do not overlap, and the backup waits for each.
 	Progress func(done, total pg.Bytes)
-	// Doubt, if not nil, is called before the publication if databases or tablespaces have changed in a way that recovery may
-	// be unable to repeat. If it returns an error, the backup fails with that error.
-	Doubt  func(reason string) error
-	Logger zerolog.Logger
+	Logger   zerolog.Logger
 	// Now returns the current time. If nil, time.Now is used.
 	Now func() time.Time
 

@@ -207,18 +207,18 @@ func (w *walCopier) findCopies(name string) error {
 	return w.copies.Scan(f, name, w.source.systemID)
 }
 
-// doubt describes a record in the stored WAL that recovery may repeat with another result. It returns "" if there is none.
-func (w *walCopier) doubt() string {
+// checkRepeatable returns ErrDoubt if recovery may repeat a record in the stored WAL with another result.
+func (w *walCopier) checkRepeatable() error {
 	if oid := w.copies.NewTablespace(); oid != 0 {
-		return fmt.Sprintf("tablespace %d was created during the backup, which only a new cluster can restore", oid)
+		return fmt.Errorf("%w: tablespace %d was created meanwhile, which only a new cluster can restore", ErrDoubt, oid)
 	}
 	for database := range w.shrunk {
 		w.copies.AddRemoval(database)
 	}
 	if copies := w.copies.Outdated(w.stop); len(copies) > 0 {
-		return fmt.Sprintf("during the backup, %s, so a restore may have the wrong data", copies[0])
+		return fmt.Errorf("%w: meanwhile, %s", ErrDoubt, copies[0])
 	}
-	return ""
+	return nil
 }
 
 // storeSegment stores a segment, which it reads through content.

@@ -43,8 +43,6 @@ type Request struct {
 	SummariesRequested bool
 	// Options are passed to take.Take, with the server, the ID, the parent and the method filled in.
 	Options take.Options
-
-	warning string // as in Result
 }
 
 // Result is a published backup.
@@ -52,8 +50,6 @@ type Result struct {
 	backup.Entry
 	// Fallback is the reason why a server that supports WAL summaries had all its pages read. It may be empty.
 	Fallback string
-	// Warning, if not empty, is the reason why the backup may not be restorable.
-	Warning string
 }
 
 // Take takes and publishes a backup. It returns an error if a query of the server or take.Take fails. If the WAL
@@ -71,7 +67,7 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 		r.Options.Summaries, r.Options.Descendant = nil, 0 // rely only on the content of pages
 		entry, err = r.takeWithRetries(ctx)
 	}
-	return Result{Entry: entry, Fallback: fallback, Warning: r.warning}, err
+	return Result{Entry: entry, Fallback: fallback}, err
 }
 
 // connect opens the backup's session. On a primary, that is always in pg.Database, because a session in template1 blocks
@@ -212,28 +208,37 @@ func (r *Request) summariesSince(parent backups.Parent) func(context.Context, pg
 // maxAttempts limits the attempts of a backup that ends in a recovery conflict or in doubt.
 const maxAttempts = 3
 
-var errDoubt = errors.New("the backup may not be restorable")
-
 // takeWithRetries repeats a backup after a recovery conflict, or if its result is in doubt. Each attempt reuses the blocks of
-// the earlier ones.
+// the earlier ones. The last doubtful attempt fails too, because retention would delete good backups in its favor (S7).
 func (r *Request) takeWithRetries(ctx context.Context) (backup.Entry, error) {
 	for attempt := 1; ; attempt++ {
-		r.warning = ""
-		r.Options.Doubt = func(reason string) error {
-			if attempt < maxAttempts {
-				return fmt.Errorf("%w: %s", errDoubt, reason)
-			}
-			// A server whose databases change all the time would otherwise never have a backup.
-			r.warning = reason + "; run ramctrl backup verify, or take another backup"
-			return nil
-		}
 		entry, err := r.takeWithNewID(ctx)
-		mayPass := take.IsRecoveryConflict(err) || errors.Is(err, errDoubt)
+		isInDoubt := errors.Is(err, take.ErrDoubt)
+		mayPass := isInDoubt || take.IsRecoveryConflict(err)
 		if !mayPass || attempt == maxAttempts {
 			return entry, err
 		}
 		r.Options.Logger.Warn().Err(err).Msg("repeating the base backup")
+		if !isInDoubt {
+			continue
+		}
+		if err := r.skipReplayedWAL(ctx); err != nil {
+			return entry, fmt.Errorf("prepare the server for another attempt: %w", err)
+		}
 	}
+}
+
+// skipReplayedWAL makes the next backup of a standby begin after the WAL that it has replayed. That backup could otherwise
+// begin at the same restartpoint as the last one, and include the same records.
+func (r *Request) skipReplayedWAL(ctx context.Context) error {
+	if r.Primary == nil {
+		return nil
+	}
+	server, err := r.Server.Monitor.Probe(ctx, nil)
+	if err != nil {
+		return err
+	}
+	return r.Server.Replication.AwaitRestartpoint(ctx, r.Primary, server.ReplayLSN)
 }
 
 // maxIDAdvance limits how far the time in an ID may be ahead of the clock.

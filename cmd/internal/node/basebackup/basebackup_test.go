@@ -108,7 +108,16 @@ func contents(t *testing.T, n *pgtest.Node) string {
 func (f *fixture) checkBackup(t *testing.T, n *pgtest.Node, method backup.Method, fallback string) backup.Entry {
 	t.Helper()
 	e := backUp(t, f.request(t, n), method, fallback)
-	restored := pgtest.New(t, "restored", pgtest.WithVersion(t, n.Config.Major))
+	if got, want := contents(t, f.restore(t, e)), contents(t, f.primary); got != want {
+		t.Errorf("the restored table is %q, want %q", got, want)
+	}
+	return e
+}
+
+// restore starts a primary on the files of a backup without tablespaces.
+func (f *fixture) restore(t *testing.T, e backup.Entry) *pgtest.Node {
+	t.Helper()
+	restored := pgtest.New(t, "restored", pgtest.WithVersion(t, f.primary.Config.Major))
 	if err := restored.Programs.User.MakeDir(restored.DataDir()); err != nil {
 		t.Fatal(err)
 	}
@@ -116,12 +125,9 @@ func (f *fixture) checkBackup(t *testing.T, n *pgtest.Node, method backup.Method
 	if err := restore.Fetch(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
-	restored.Write(t, pgtest.Files(settings...))
+	restored.Write(t, pgtest.Files("autovacuum = off", "wal_log_hints = on", "shared_buffers = '16MB'"))
 	pgtest.Promote(t, restored.MustStart(t)) // a standby's backup starts as a standby
-	if got, want := contents(t, restored), contents(t, f.primary); got != want {
-		t.Errorf("the restored table is %q, want %q", got, want)
-	}
-	return e
+	return restored
 }
 
 const update = "UPDATE public.t SET v = repeat(chr(97 + (random() * 25)::int), 200) || id WHERE id % 1000 = 7"

@@ -1,6 +1,7 @@
 package basebackup_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,7 +11,9 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/basebackup"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
@@ -26,20 +29,41 @@ func onProgress(act func()) func(done, total pg.Bytes) {
 	}
 }
 
+// inDatabase executes a statement in a database, and returns the first value of the result, if there is one.
+func inDatabase(t *testing.T, n *pgtest.Node, database, statement string) string {
+	t.Helper()
+	conn, err := n.Sessions.ConnectTo(t.Context(), database)
+	if err != nil {
+		t.Error(err)
+		return ""
+	}
+	defer session.Close(conn)
+	result := conn.PgConn().ExecParams(t.Context(), statement, nil, nil, nil, nil).Read()
+	if result.Err != nil {
+		t.Error(result.Err)
+	}
+	if len(result.Rows) == 0 {
+		return ""
+	}
+	return string(result.Rows[0][0])
+}
+
 func TestABackupIsRepeatedIfACopiedDatabaseLosesItsSource(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
 	f := newFixture(t, 17)
 	f.exec(t, "CREATE DATABASE d0")
+	inDatabase(t, f.primary, "d0", "CREATE TABLE public.rows AS SELECT generate_series(1, 1000)")
 	copies := 0
-	for _, c := range []struct{ disturbed, wantRepeats int }{{1, 1}, {3, 2}} {
+	// disturbedBackup disturbs the given number of attempts, and returns the number of repetitions too.
+	disturbedBackup := func(attempts int) (basebackup.Result, int, error) {
 		var log strings.Builder
 		r, disturbed := f.request(t, f.primary), 0
 		r.Full, r.Options.Logger = true, zerolog.New(zerolog.SyncWriter(&log))
 		r.Options.Progress = onProgress(func() {
 			// Each attempt is disturbed once.
-			if disturbed == c.disturbed || disturbed > strings.Count(log.String(), "repeating") {
+			if disturbed == attempts || disturbed > strings.Count(log.String(), "repeating") {
 				return
 			}
 			f.exec(t, fmt.Sprintf("CREATE DATABASE d%d TEMPLATE d%d STRATEGY file_copy", copies+1, copies),
@@ -47,13 +71,43 @@ func TestABackupIsRepeatedIfACopiedDatabaseLosesItsSource(t *testing.T) {
 			copies, disturbed = copies+1, disturbed+1
 		})
 		got, err := r.Take(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		repeats := strings.Count(log.String(), "repeating")
-		if repeats != c.wantRepeats || (got.Warning != "") != (c.disturbed > repeats) {
-			t.Errorf("%d disturbed attempts: %d were repeated, and the warning is %q", c.disturbed, repeats, got.Warning)
-		}
+		return got, strings.Count(log.String(), "repeating"), err
+	}
+
+	_, repeats, err := disturbedBackup(3)
+	if !errors.Is(err, take.ErrDoubt) || repeats != 2 {
+		t.Errorf("with three disturbed attempts, Take() = %v after %d repetitions; want ErrDoubt after two", err, repeats)
+	}
+	if listed, err := f.repository.Backups(t.Context()); err != nil || len(listed) > 0 {
+		t.Errorf("the repository lists %d backups, want none: %v", len(listed), err)
+	}
+
+	got, repeats, err := disturbedBackup(2)
+	if err != nil || repeats != 2 {
+		t.Fatalf("with two disturbed attempts, Take() = %v after %d repetitions", err, repeats)
+	}
+	if rows := inDatabase(t, f.restore(t, got.Entry), fmt.Sprint("d", copies), "SELECT count(*) FROM public.rows"); rows != "1000" {
+		t.Errorf("the restored copy has %q rows, want 1000", rows)
+	}
+}
+
+// CREATE TABLESPACE causes no checkpoint, so a standby has no later restartpoint unless the backup requests one.
+func TestTheRepeatedBackupOfAStandbyBeginsAfterItsCause(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	f := newFixtureWith(t, 17, "autovacuum = off", "allow_in_place_tablespaces = on")
+	standby := f.primary.StartStandby(t, "b")
+	var log strings.Builder
+	r := f.request(t, standby)
+	r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
+	r.Options.Progress = onProgress(sync.OnceFunc(func() {
+		// The commit of DROP TABLE advances the end of a standby's backup.
+		f.exec(t, "CREATE TABLESPACE late LOCATION ''", "CREATE TABLE public.brief ()", "DROP TABLE public.brief")
+		standby.AwaitReplay(t, f.primary)
+	}))
+	if _, err := r.Take(t.Context()); err != nil || strings.Count(log.String(), "repeating") != 1 {
+		t.Errorf("Take() = %v, with the log %s; want one repetition", err, &log)
 	}
 }
 
@@ -63,17 +117,7 @@ func TestABackupIsRepeatedIfTheTemplateOfACopiedDatabaseChanges(t *testing.T) {
 	}
 	f := newFixtureWith(t, pgtest.Major(t), "autovacuum = off", "wal_compression = on")
 	f.exec(t, "CREATE DATABASE source")
-	inSource := func(statement string) {
-		conn, err := f.primary.Sessions.ConnectTo(t.Context(), "source")
-		if err != nil {
-			t.Error(err)
-			return
-		}
-		defer session.Close(conn)
-		if _, err := conn.Exec(t.Context(), statement); err != nil {
-			t.Error(err)
-		}
-	}
+	inSource := func(statement string) { inDatabase(t, f.primary, "source", statement) }
 	inSource("CREATE TABLE public.rows (n int)")
 	const insert = "INSERT INTO public.rows VALUES (1)"
 	read := "SELECT count(*) FROM public.rows"
@@ -106,9 +150,15 @@ func TestABackupIsRepeatedIfTheTemplateOfACopiedDatabaseChanges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if repeats := strings.Count(log.String(), "repeating"); repeats != c.wantRepeats || got.Warning != "" {
-			t.Errorf("%s: %d attempts were repeated, want %d; the warning is %q", c.rule, repeats, c.wantRepeats, got.Warning)
+		if repeats := strings.Count(log.String(), "repeating"); repeats != c.wantRepeats {
+			t.Errorf("%s: %d attempts were repeated, want %d", c.rule, repeats, c.wantRepeats)
 		}
+		const count = "SELECT count(*) FROM public.rows"
+		restored, database := f.restore(t, got.Entry), fmt.Sprint("copy", i)
+		if rows, want := inDatabase(t, restored, database, count), inDatabase(t, f.primary, database, count); rows != want {
+			t.Errorf("%s: the restored copy has %s rows, want %s", c.rule, rows, want)
+		}
+		restored.MustStop(t)
 	}
 }
 
@@ -207,12 +257,11 @@ func TestWhichChangesOfDirectoriesRepeatABackup(t *testing.T) {
 		r := f.request(t, f.primary)
 		r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
 		r.Options.Progress = onProgress(sync.OnceFunc(func() { f.exec(t, c.statements...) }))
-		got, err := r.Take(t.Context())
-		if err != nil {
+		if _, err := r.Take(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if repeats := strings.Count(log.String(), "repeating"); repeats != c.wantRepeats || got.Warning != "" {
-			t.Errorf("%q: %d attempts were repeated, want %d; the warning is %q", c.statements, repeats, c.wantRepeats, got.Warning)
+		if repeats := strings.Count(log.String(), "repeating"); repeats != c.wantRepeats {
+			t.Errorf("%q: %d attempts were repeated, want %d", c.statements, repeats, c.wantRepeats)
 		}
 	}
 }

@@ -216,7 +216,7 @@ func (r Runner) backUp(ctx context.Context, job state.Job, progress Progress) (s
 	}
 	reencryptErr := wal.ReencryptHistories(ctx, repository)
 	result = r.backupResult(taken)
-	result.Warning = strings.Trim(taken.Warning+"; "+extendLocks(ctx, repository, progress), "; ")
+	result.Warning = extendLocks(ctx, repository, progress)
 	if reencryptErr != nil {
 		result.Warning = strings.TrimPrefix(fmt.Sprintf("%s; could not re-encrypt the timeline history files with the "+
 			"new key: %v; keep the old key file, because restores need it", result.Warning, reencryptErr), "; ")
