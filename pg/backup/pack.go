@@ -192,14 +192,20 @@ func (r *Repository) MarkDamaged(ctx context.Context, object string, cause error
 	return r.writeRecord(ctx, PackName(object)+damagedSuffix, false, mark)
 }
 
+// Use names a backup, and some objects that it needs.
+type Use struct {
+	ID      string
+	Objects []string // full names; never empty
+}
+
 // BackupsUsing returns the complete backups that need any of the objects, given by their full names, in catalog order.
 // It skips backups whose records cannot be read.
-func (r *Repository) BackupsUsing(ctx context.Context, objects []string) ([]Entry, error) {
+func (r *Repository) BackupsUsing(ctx context.Context, objects []string) ([]Use, error) {
 	entries, err := r.Backups(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var using []Entry
+	var using []Use
 	for _, e := range entries {
 		if e.CheckUsable() != nil {
 			continue
@@ -208,8 +214,14 @@ func (r *Repository) BackupsUsing(ctx context.Context, objects []string) ([]Entr
 		if err != nil && !unreadable(err) && !errors.Is(err, ErrUnauthenticated) {
 			return nil, err
 		}
-		if slices.ContainsFunc(needed, func(s Stored) bool { return slices.Contains(objects, s.Object) }) {
-			using = append(using, e)
+		use := Use{ID: e.ID}
+		for _, stored := range needed {
+			if slices.Contains(objects, stored.Object) {
+				use.Objects = append(use.Objects, stored.Object)
+			}
+		}
+		if len(use.Objects) > 0 {
+			using = append(using, use)
 		}
 	}
 	return using, nil

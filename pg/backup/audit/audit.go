@@ -275,8 +275,7 @@ func (a *run) save(ctx context.Context) error {
 		case o.fault != nil && o.segment != "":
 			segments[o.segment] = o.fault.Error()
 		case o.fault != nil:
-			ofBackups.Objects = append(ofBackups.Objects, o.Object)
-			ofBackups.First = cmp.Or(ofBackups.First, o.fault)
+			ofBackups.Add(o.Object, o.fault)
 		case o.checked:
 			intact[o.Object] = true
 		case a.record.Damaged[o.segment] != "":

@@ -102,6 +102,30 @@ func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
 	}
 }
 
+func TestTheErrorOfABackupNamesOnlyItsOwnDamage(t *testing.T) {
+	r, first, _ := store(t, backup.Config{}, sample())
+	second := addBackup(t, r, "20260105T020000Z-full", nil, sample())
+	var damage DamageError
+	want := map[string]string{}
+	for _, e := range []backup.Entry{first, second} {
+		list, err := r.Packs(t.Context(), e)
+		if err != nil {
+			t.Fatal(err)
+		}
+		object := list.Packs[0].Data.Object
+		want[e.ID] = object + " is missing"
+		damage.Add(object, errors.New(want[e.ID]))
+	}
+	if err := damage.Record(t.Context(), r, backup.Verification{Node: "a"}); err != nil {
+		t.Fatal(err)
+	}
+	for id, text := range want {
+		if e, err := r.Backup(t.Context(), id); err != nil || e.Verification == nil || e.Verification.Error != text {
+			t.Errorf("backup %s has the verification %+v, %v; want the error %q", id, e.Verification, err, text)
+		}
+	}
+}
+
 func TestTheCheckOfStoredObjectsPacesAllItsReads(t *testing.T) {
 	r, e, _ := store(t, backup.Config{}, sample())
 	var paced atomic.Int64

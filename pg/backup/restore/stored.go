@@ -20,6 +20,18 @@ type DamageError struct {
 	First   error    // describes the first of Objects
 	// Affected are the IDs of all backups that need one of the objects. It is set by Record.
 	Affected []string
+
+	faults map[string]error // of each of Objects
+}
+
+// Add adds a damaged object, with the error that describes it.
+func (e *DamageError) Add(object string, fault error) {
+	if e.faults == nil {
+		e.faults = map[string]error{}
+	}
+	e.Objects = append(e.Objects, object)
+	e.First = cmp.Or(e.First, fault)
+	e.faults[object] = fault
 }
 
 func (e *DamageError) Unwrap() error { return e.First }
@@ -36,11 +48,11 @@ func (e *DamageError) Error() string {
 }
 
 // Record marks the objects as damaged, so that no new backup refers to them. It sets Affected, and stores a failed
-// verification for each affected backup, with the time and the node of v. It stops at the first error from the
-// repository.
+// verification for each affected backup, with the time and the node of v. Its error describes only the objects that this
+// backup needs. Record stops at the first error from the repository.
 func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup.Verification) error {
 	for _, object := range e.Objects {
-		if err := r.MarkDamaged(ctx, object, e); err != nil {
+		if err := r.MarkDamaged(ctx, object, e.faults[object]); err != nil {
 			return err
 		}
 	}
@@ -50,12 +62,13 @@ func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup
 	}
 	v.OK = false
 	v.Fault = backup.FaultObjects
-	v.Error = e.Error()
 	e.Affected = nil
-	for _, entry := range affected {
-		e.Affected = append(e.Affected, entry.ID)
+	for _, use := range affected {
+		e.Affected = append(e.Affected, use.ID)
+		own := DamageError{Objects: use.Objects, First: e.faults[use.Objects[0]]}
+		v.Error = own.Error()
 		// The backup may have been deleted meanwhile.
-		if err := r.SaveVerification(ctx, entry.ID, v); err != nil && !errors.Is(err, backup.ErrNotFound) {
+		if err := r.SaveVerification(ctx, use.ID, v); err != nil && !errors.Is(err, backup.ErrNotFound) {
 			return err
 		}
 	}
@@ -123,14 +136,14 @@ func checkStored(ctx context.Context, r *backup.Repository, e backup.Entry, o Ch
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	damage := &DamageError{First: cmp.Or(faults...)}
-	if damage.First == nil {
-		return nil
-	}
+	damage := &DamageError{}
 	for i, fault := range faults {
 		if fault != nil {
-			damage.Objects = append(damage.Objects, objects[i].Object)
+			damage.Add(objects[i].Object, fault)
 		}
+	}
+	if damage.First == nil {
+		return nil
 	}
 	return damage
 }
