@@ -141,3 +141,19 @@ func TestConcurrentJobsKeepEachOthersResults(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyADisplacedVerificationIsRepeated(t *testing.T) {
+	for want, stop := range map[string]func(state.Operation, string) *state.OperationUpdate{
+		"verify nightly on b, attempt 1": state.Operation.DisplaceJob, "": state.Operation.CancelJob,
+	} {
+		b := reconciletest.NightlyBackup()
+		b.Verify = &spec.Verify{Schedule: "0 13 * * *"}
+		c := scheduled(t, "2026-11-22 12:00:00", b)
+		c.end(c.begin(state.JobBackup), state.CatalogBackup{ID: "first", Name: b.Name})
+		c.want("at its time", c.at("2026-11-22 13:00:00"), "verify nightly on b, attempt 1")
+		c.do(state.Command{Operate: &state.StateChange{Operation: stop(c.rec.ActiveJobs()[0], "a restore")}})
+		c.do(state.Command{EndJob: &state.EndJob{ID: c.job().ID, Outcome: state.OutcomeCanceled}})
+		c.want("before the restore has its locks", c.at("2026-11-22 13:00:59"), "")
+		c.want("later", c.at("2026-11-22 13:01:00"), want)
+	}
+}

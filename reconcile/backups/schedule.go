@@ -19,6 +19,8 @@ const (
 	maxClockDifference = time.Hour
 	// maxAttempts limits the attempts of a scheduled job.
 	maxAttempts = 3
+	// displacedDelay is the least time between the end of a displaced job and its repetition.
+	displacedDelay = time.Minute
 )
 
 // retryAfter returns the time between the end of the nth attempt and the beginning of the next one.
@@ -90,8 +92,8 @@ func jobEnd(rec *state.Record, obs state.Observed, op state.Operation) *state.En
 
 // due returns the number of the attempt that should begin now, or zero if there is none, and the time at which it
 // became due. A job is due when a scheduled time has passed since the schedule was last handled (Record.LastScheduled),
-// or when its last attempt failed and the retry delay has elapsed. If several scheduled times have passed, the job runs
-// once. name is the schedule's key in Record.LastScheduled.
+// or when its last attempt failed or was displaced, and the retry delay has elapsed. If several scheduled times have passed,
+// the job runs once. name is the schedule's key in Record.LastScheduled.
 func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string, now time.Time) (int, time.Time) {
 	location, err := spec.LoadTimezone(b.Timezone)
 	if err != nil {
@@ -109,6 +111,12 @@ func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string
 		return 1, next
 	}
 	last, _ := rec.LastJobOf(state.Scheduled(kind, b.Name))
+	if last.WasDisplaced() {
+		// The attempt does not count. The delay lets the operation that has displaced it acquire its locks.
+		if again := last.Finished.Add(displacedDelay); !again.After(now) {
+			return last.Job.Attempt, again
+		}
+	}
 	if mayRetry(last, now) && last.Job.Attempt < maxAttempts {
 		return last.Job.Attempt + 1, last.Finished.Add(retryAfter(last.Job.Attempt))
 	}

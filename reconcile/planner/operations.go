@@ -145,8 +145,12 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		d.out.addStep(step)
 		if unblocked && !d.out.isDeferred(s.ID) {
 			// Otherwise a series of scheduled jobs could keep the locks from it; see Plan.Postpones.
-			d.reserveLocks(s.Change)
+			d.reserveLocks(op, s.Change)
 		}
+	}
+	if op.Kind == restore.Name && op.Phase.Cancel {
+		// The staged copies may need the disk space of a verification, long before the restore needs its locks.
+		d.out.plan.displacer = op.Title()
 	}
 	d.out.addFindings(r)
 	if r.Change == nil {
@@ -164,7 +168,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		u.Kind = op.Kind
 		u.Summary = op.Summary
 	}
-	d.reserveLocks(r.Change)
+	d.reserveLocks(op, r.Change)
 	if d.rec.AdmitUpdate(*r.Change.Operation) == nil {
 		d.out.plan.operationChanges = append(d.out.plan.operationChanges, *r.Change)
 	}
@@ -182,9 +186,14 @@ func (d *operationPlanner) awaitLocks(s operation.Step) operation.Step {
 	return s
 }
 
-// reserveLocks records the locks of the phase that a change enters, if any. The change may be nil.
-func (d *operationPlanner) reserveLocks(c *state.StateChange) {
-	if c != nil && c.Operation != nil {
-		d.out.plan.reserved = d.out.plan.reserved.With(c.Operation.Phase.Locks)
+// reserveLocks records the locks of the phase that a change of an operation enters, if any. The change may be nil.
+func (d *operationPlanner) reserveLocks(op state.Operation, c *state.StateChange) {
+	if c == nil || c.Operation == nil {
+		return
+	}
+	locks := c.Operation.Phase.Locks
+	d.out.plan.reserved = d.out.plan.reserved.With(locks)
+	if locks.Excludes(state.Job{Kind: state.JobVerify}.Claim()) {
+		d.out.plan.displacer = op.Title()
 	}
 }

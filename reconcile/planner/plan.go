@@ -53,6 +53,8 @@ type Plan struct {
 	operationChanges []state.StateChange
 	// reserved are the locks of the phases that operations enter as soon as they are admitted.
 	reserved state.Locks
+	// displacer is the title of the operation for which verifications must stop, or empty.
+	displacer string
 	// remarks are those of Warnings that Remark has added.
 	remarks []string
 	// catalog and skipsHosts are the results of Catalog and SkipsHosts.

@@ -36,8 +36,26 @@ func ReadySteps(p Plan) []Step {
 // Postpones reports whether a scheduled job must not start yet. That is the case if it would delay the next phase of an
 // operation, which a series of jobs could do indefinitely, and for a backup from a server whose restart begins now.
 func (p Plan) Postpones(job state.Job) bool {
+	if job.Kind == state.JobVerify && p.displacer != "" {
+		return true // it would be displaced at once
+	}
 	restarts := func(s Step) bool { return s.Kind == state.StepRestart && s.Node == job.Node }
 	return p.reserved.Excludes(job.Claim()) || job.Kind == state.JobBackup && slices.ContainsFunc(ReadySteps(p), restarts)
+}
+
+// Displacement returns the update that stops a verification for a restore or a major upgrade, or nil. A verification can
+// take hours, and nothing is lost if it runs later. p must have been computed from rec.
+func (p Plan) Displacement(rec *state.Record) *state.OperationUpdate {
+	// No operation advances in a paused cluster.
+	if p.displacer == "" || !rec.Admits(state.ToChange) {
+		return nil
+	}
+	for _, op := range rec.ActiveJobs() {
+		if op.IsVerifying() && op.Phase.Cancel {
+			return op.DisplaceJob(p.displacer)
+		}
+	}
+	return nil
 }
 
 // StepsOfRun returns the steps of a plan in the form in which a run records them.

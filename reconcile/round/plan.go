@@ -1,6 +1,7 @@
 package round
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/backups"
@@ -88,7 +89,7 @@ func (r *round) endReservation() outcome {
 }
 
 // updateJob commits at most one of the following: the damage in a repository, the result of a backup job, a job that is
-// due, or the cancellation of a job that delays a scheduled backup.
+// due, or the cancellation of a job that delays an operation or a scheduled backup.
 func (r *round) updateJob() outcome {
 	if survey := backups.NextSurvey(r.rec, r.obs); survey != nil {
 		return r.propose(state.Command{RecordSurvey: survey})
@@ -101,7 +102,7 @@ func (r *round) updateJob() outcome {
 	if begin != nil && !r.plan.Postpones(begin.Job) {
 		return r.propose(state.Command{BeginJob: begin})
 	}
-	if stop := backups.JobToStop(r.rec, r.obs); stop != nil {
+	if stop := cmp.Or(r.plan.Displacement(r.rec), backups.JobToStop(r.rec, r.obs)); stop != nil {
 		return r.propose(state.Command{Operate: &state.StateChange{Operation: stop}})
 	}
 	return proceed

@@ -300,6 +300,39 @@ func (o Operation) CancelJob(by string) *OperationUpdate {
 	return &OperationUpdate{ID: o.ID, From: o.Phase.Name, Phase: stop, Message: "stopped by " + by}
 }
 
+// yieldPhase is the name of the phase in which a displaced job stops.
+const yieldPhase = "yield"
+
+// DisplaceJob is CancelJob for a job that makes way for another operation. Its schedule, if any, repeats it later.
+func (o Operation) DisplaceJob(by string) *OperationUpdate {
+	u := o.CancelJob(by)
+	u.Phase.Name = yieldPhase
+	return u
+}
+
+// WasDisplaced reports whether DisplaceJob has ended the operation before its job was complete.
+func (o Operation) WasDisplaced() bool {
+	return o.Outcome == OutcomeCanceled && o.Phase.Name == yieldPhase
+}
+
+// IsVerifying reports whether the operation is a verification in progress.
+func (o Operation) IsVerifying() bool {
+	return o.InProgress() && o.Job != nil && o.Job.Kind == JobVerify
+}
+
+// VerificationOn returns the verification in progress on a node, or nil. The caller must not modify it.
+func (r *Record) VerificationOn(node string) *Operation {
+	return r.findActive(func(o *Operation) bool { return o.IsVerifying() && o.Job.Node == node })
+}
+
+// WithoutVerifications returns the cluster state without the locks of verifications, for the admission of an operation
+// that displaces them. The result must not be modified.
+func (r *Record) WithoutVerifications() *Record {
+	without := *r
+	without.Operations = slices.DeleteFunc(slices.Clone(r.Operations), Operation.IsVerifying)
+	return &without
+}
+
 // ActiveJobs returns the operations in progress that run a job, oldest first.
 func (r *Record) ActiveJobs() []Operation {
 	return slices.DeleteFunc(r.ActiveOperations(), func(o Operation) bool { return o.Job == nil })

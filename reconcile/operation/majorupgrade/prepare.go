@@ -211,7 +211,9 @@ func (p *planner) requestCheck() *state.StateChange {
 func (p *planner) describeConversion() operation.Step {
 	p.upgrade.Fallback = p.chooseFallback()
 	s := p.primaryStep()
-	s.After = []string{checkStep}
+	if p.In(rehearse) || p.Preview { // otherwise the plan has no check
+		s.After = []string{checkStep}
+	}
 	if p.upgrade.Fallback != "" {
 		s.Details = append(s.Details, fmt.Sprintf("standby %s stays on PostgreSQL %d to allow a rollback, for %s or until "+
 			"ramctrl upgrade finalize", p.upgrade.Fallback, p.upgrade.From.Version,
@@ -286,7 +288,9 @@ func (p *planner) awaited() string {
 			return fmt.Sprintf("node %s to catch up", n.Name)
 		}
 	}
-	switch conflict, locked := errors.AsType[*state.Conflict](rec.AdmitUpdate(*p.Enter(convert))); {
+	// The leader stops the verifications once the step waits for nothing else.
+	lockErr := rec.WithoutVerifications().AdmitUpdate(*p.Enter(convert))
+	switch conflict, locked := errors.AsType[*state.Conflict](lockErr); {
 	case p.Busy, !rec.Sync.Settled(), p.hasRemovedNodes():
 		return "the other changes to be complete"
 	case rec.Reservation != nil: // the conversion needs every node

@@ -96,6 +96,8 @@ func (p *planner) addStagingSteps() {
 			s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 		} else if p.Observed.Nodes[p.params.Node].KnownUnreachable() {
 			s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", p.params.Node)
+		} else if verification := p.Record.VerificationOn(n.Name); verification != nil {
+			s.WaitingFor = verification.Title() + " to free its disk space"
 		}
 		p.Add(s)
 	}

@@ -422,17 +422,37 @@ func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) err
 	if err := restore.Check(ctx, repository, entry); err != nil {
 		return err
 	}
-	// A restore that is still uncommitted has prepared a copy beside the data directory. This check is then for a new
-	// target of that restore.
-	_, staged := staging.Uncommitted(pr.env.Record())
-	movesTarget := staged && a.Role() == state.RolePrimary // the copy already occupies its space
-	if err := checkSpace(entry, pr.env.DataDirOf(a.Server), a.Server.WALDir); err != nil && !movesTarget {
+	if err := pr.checkSpaceFor(entry, a); err != nil {
 		return err
 	}
 	if a.Role() == state.RoleStandby {
 		return nil
 	}
 	return pr.checkTablespaces(ctx, repository, entry, *a.Restore())
+}
+
+// checkSpaceFor is checkSpace before a restore has been requested.
+func (pr *Provisioner) checkSpaceFor(entry backup.Entry, a state.Assignment) error {
+	err := checkSpace(entry, pr.env.DataDirOf(a.Server), a.Server.WALDir)
+	if err == nil {
+		return nil
+	}
+	rec := pr.env.Record()
+	restoresCluster := a.Role() == state.RolePrimary
+	if _, staged := staging.Uncommitted(rec); staged && restoresCluster {
+		// The check is for a new target of that restore, whose copy already occupies its space.
+		return nil
+	}
+	verification := rec.VerificationOn(pr.env.Node)
+	if verification == nil {
+		return err
+	}
+	if restoresCluster {
+		// The restore displaces the verification, and then checks the space again.
+		return nil
+	}
+	return fmt.Errorf("%w; %s uses that disk: wait for it, or run ramctrl operation cancel %d",
+		err, verification.Title(), verification.ID)
 }
 
 // checkSpace returns disks.ErrNearlyFull if a backup does not fit beside the data directory dir, or its WAL not in

@@ -129,6 +129,11 @@ func (s *Stager) carryOut(ctx context.Context, task state.StagingTask) {
 		s.awaitEnd(ctx, task.ID.Operation)
 		cancel()
 	})
+	// The leader stops a verification, whose scratch directory may occupy the space for the copy.
+	s.await(ctx, func() bool { return s.pr.env.Record().VerificationOn(s.pr.env.Node) == nil })
+	if ctx.Err() != nil {
+		return
+	}
 	for attempt := 1; ; attempt++ {
 		log.Info().Msg("staging a restore")
 		s.publish(state.StagingReport{ID: task.ID, State: state.StagingWorks})
@@ -161,9 +166,17 @@ func (s *Stager) fail(task state.StagingTask, err error) {
 
 // awaitEnd waits until the node has no task of an operation, or ctx is done.
 func (s *Stager) awaitEnd(ctx context.Context, operation uint64) {
+	s.await(ctx, func() bool {
+		task, _ := s.task()
+		return task.ID.Operation != operation
+	})
+}
+
+// await waits until a condition on the cluster state holds, or ctx is done.
+func (s *Stager) await(ctx context.Context, holds func() bool) {
 	for ctx.Err() == nil {
 		changed := s.cfg.RecordChanged()
-		if task, _ := s.task(); task.ID.Operation != operation {
+		if holds() {
 			return
 		}
 		select {

@@ -18,6 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/audit"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/restore"
@@ -106,7 +107,7 @@ func (s *RestoreService) start(ctx context.Context, r api.RestoreRequest) (api.R
 	request := restore.Request{
 		Source: source, Node: cmp.Or(r.Node, rec.Primary), StopWrites: r.StopWrites, By: r.By,
 	}
-	change, err := restore.Start(rec, s.leader.Observed(), request)
+	change, err := restore.Start(rec.WithoutVerifications(), s.leader.Observed(), request)
 	if err != nil {
 		return resp, conflict(err)
 	}
@@ -126,6 +127,11 @@ func (s *RestoreService) submit(
 	if reserved := s.store.Record().Reservation; reserved != nil {
 		resp.Warnings = append(resp.Warnings, reserved.String())
 	}
+	if !dryRun {
+		if err := s.displaceVerifications(ctx, *change.Operation, r.By); err != nil {
+			return resp, err
+		}
+	}
 	// This assignment is never committed. It only describes the restore to the node that checks it.
 	a := s.store.Record().Assignments[r.Node]
 	a.Duty, a.Data.Source = state.Primary{}.Duty(), state.RestoreFrom(&r.Source)
@@ -138,6 +144,32 @@ func (s *RestoreService) submit(
 	}
 	resp.Operation = rec.LastOperation
 	return resp, nil
+}
+
+// displacementWait is how long a request waits for verifications to stop. It is less than the timeout of clients.
+const displacementWait = 30 * time.Second
+
+// displaceVerifications stops the verifications that prevent the start of a restore, and waits until they have ended. That
+// is necessary only if the restore begins by stopping writes. Otherwise the leader stops them during the staging.
+func (s *RestoreService) displaceVerifications(ctx context.Context, start state.OperationUpdate, by string) error {
+	admit := func() error { return s.store.Record().AdmitUpdate(start) }
+	if admit() == nil {
+		return nil
+	}
+	for _, op := range s.store.Record().ActiveJobs() {
+		if !op.IsVerifying() || !op.Phase.Cancel {
+			continue
+		}
+		_, err := s.operations.operate(ctx, by, state.StateChange{Operation: op.DisplaceJob("a restore")})
+		if err != nil && !errors.Is(err, state.ErrStale) { // it may have ended meanwhile
+			return err
+		}
+	}
+	clock.PollFor(ctx, displacementWait, 50*time.Millisecond, func() bool { return admit() == nil })
+	if err := admit(); err != nil {
+		return conflict(err)
+	}
+	return nil
 }
 
 // prepareSource chooses and checks the backup for a request, and describes it. Except in a dry run, it has the primary
