@@ -93,6 +93,7 @@ func (h *host) report() state.Report {
 	r.Paths = h.reportPaths()
 	h.reportWALStore(&r)
 	h.reportTransfer(&r)
+	h.reportJobs(&r)
 	h.keepSlotCopy(&r)
 	rec := h.appliedRecord()
 	writable := observed.Server.State == pg.ServerRunning && !observed.Server.Recovery
@@ -122,6 +123,9 @@ func (h *host) receiveInstructions(m message) {
 		return // the reply is for a previous process
 	}
 	r.timeouts.Add(m.instructions.timeouts, h.now())
+	if !pushed {
+		h.updateJobs(m.instructions.jobs, m.requestedAt)
+	}
 	if !nodeplan.Accepts(r.assignment, a, pushed && !h.w.mutation.TrustPushes) {
 		return
 	}

@@ -78,6 +78,7 @@ func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	w.updateContract(before, after)
 	w.longestLease = max(w.longestLease, after.Timeouts().Lease)
 	w.checkOperations(before, after, cmd)
+	w.checkJobs(after, cmd)
 	w.checkSwitch(before, after)
 	w.checkFormat(before, after, cmd)
 	if cmd.BeginStep != nil {

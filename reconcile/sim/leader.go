@@ -72,7 +72,7 @@ func (h *host) sendInstructions(node string, requestedAt time.Duration, isAssign
 		from: h.name, to: node, requestedAt: requestedAt,
 		instructions: &instructions{
 			assignment: rec.Assignments[node], timeouts: rec.Timeouts(), paused: pause.Paused,
-			retention: failover.RetentionFor(rec, node, h.observed),
+			retention: failover.RetentionFor(rec, node, h.observed), jobs: rec.ActiveJobs(),
 		},
 	})
 }

@@ -53,6 +53,9 @@ type Mutation struct {
 	// CountTwice gives it two connections under one name.
 	CountTwice bool
 
+	// TrustCatalog makes a job delete the backups that the leader has chosen, without listing the repository again.
+	TrustCatalog bool
+
 	// TrustHeartbeats makes the leader compare no poolers, whatever it suspects of the endpoint's holder.
 	TrustHeartbeats bool
 	// TrustCandidates makes every candidate pass a comparison of poolers.

@@ -35,6 +35,8 @@ type instructions struct {
 	assignment state.Assignment
 	timeouts   state.Timeouts
 	paused     bool
+	// jobs are those of all nodes.
+	jobs []state.Operation
 }
 
 // revocation is a request that a voter reject leases of earlier terms, or its reply.

@@ -38,6 +38,7 @@ type ramd struct {
 	stamp                        nodeplan.Stamp
 	hasObserved                  bool
 	staging                      *state.StagingReport
+	jobs                         assignedJobs
 	links                        linkChecks
 	paths                        pathProbes
 	lastStep                     state.StepKind

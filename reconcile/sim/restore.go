@@ -16,11 +16,12 @@ type stagedCopy struct {
 	branch    state.StagedBranch
 }
 
-// runBackups advances the archiver and the staged copy of a host.
+// runBackups advances the jobs, the archiver and the staged copy of a host.
 func (w *World) runBackups(h *host) {
 	if w.repository.timelines == nil || !h.responsive() || h.appliedRecord().Spec == nil {
 		return
 	}
+	h.runJobs()
 	w.runArchiver(h)
 	rec, r := h.appliedRecord(), h.ramd
 	if restore.MayDiscard(rec, h.name, h.staged.operation) {
@@ -31,6 +32,7 @@ func (w *World) runBackups(h *host) {
 		r.staging = nil
 	case r.staging == nil || r.staging.ID != task.ID:
 		r.staging = &state.StagingReport{ID: task.ID, State: state.StagingWorks}
+	case rec.VerificationOn(h.name) != nil: // the copy may need its disk space
 	case r.staging.State == state.StagingWorks && task.ID.Operation >= h.staged.operation && w.soon(20):
 		outcome := h.stage(task)
 		r.staging = &state.StagingReport{ID: task.ID, State: outcome, Branch: h.staged.branch}

@@ -51,6 +51,7 @@ type World struct {
 	core     *core       // nil unless RequireCommits runs
 	consumer *consumer   // nil unless StartConsumer was called
 	git      *gitRemote  // nil unless FollowGit was called
+	jobs     *jobModel   // nil unless AllowJobs was called
 	rise     *formatRise // nil unless AllowRamdUpgrades was called
 
 	endpoint *pooledEndpoint // nil unless the spec has one
