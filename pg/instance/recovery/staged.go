@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -10,14 +9,9 @@ import (
 	"math"
 	"path/filepath"
 	"strconv"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/strictjson"
-	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
 )
@@ -125,7 +119,7 @@ func (s Staged) change(ctx context.Context, o StageOptions, f *stageFile, modify
 	if err := s.save(stageFile{Version: o.Version}); err != nil {
 		return err
 	}
-	if err := s.withWriteBack(ctx, modify); err != nil {
+	if err := s.r.withWriteBack(ctx, s.dir.DataDir(), modify); err != nil {
 		return err
 	}
 	report(o.Progress, RecoveryProgress{Phase: PhaseFlush})
@@ -134,59 +128,6 @@ func (s Staged) change(ctx context.Context, o StageOptions, f *stageFile, modify
 	}
 	f.Version = o.Version
 	return s.save(*f)
-}
-
-// writeBackPause is the longest time between two passes of withWriteBack. It is far less than the 30 s after which Linux
-// writes a whole file at once (vm.dirty_expire_centisecs).
-const writeBackPause = 2 * time.Second
-
-// withWriteBack calls modify, and writes its changes to disk gradually, because the node's own server shares that disk.
-func (s Staged) withWriteBack(ctx context.Context, modify func() error) error {
-	systems, err := datadir.OpenFileSystems(s.r.dir.User, s.dir.DataDir())
-	if err != nil {
-		return err
-	}
-	defer systems.Close()
-
-	modifying, stop := context.WithCancel(ctx)
-	var background errgroup.Group
-	background.Go(func() error {
-		for datadir.AwaitBacklog(modifying, writeBackPause) {
-			if err := s.catchUp(ctx, systems); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	err = modify()
-	stop()
-	if err := cmp.Or(err, background.Wait()); err != nil {
-		return err
-	}
-	return systems.WriteBack(ctx, nil)
-}
-
-// maxSuspension is the time after which a suspended server runs again, until the next slow write. It is far less than the
-// time after which a replay counts as stalled.
-const maxSuspension = 5 * time.Second
-
-// catchUp writes the changes of the temporary server to disk, and suspends that server if the disk falls behind. A
-// checkpoint without fsync would otherwise move all its buffers to the page cache within seconds. The kernel would then
-// begin its own writeback, and submit them at once.
-func (s Staged) catchUp(ctx context.Context, systems *datadir.FileSystems) error {
-	var suspensions errgroup.Group
-	suspensions.SetLimit(1)
-	passing, endPass := context.WithCancel(ctx)
-	err := systems.WriteBack(ctx, func() {
-		suspensions.TryGo(func() error {
-			resume := guard.SuspendBackground(s.dir.DataDir())
-			defer resume()
-			clock.Sleep(passing, maxSuspension)
-			return nil
-		})
-	})
-	endPass()
-	return cmp.Or(err, suspensions.Wait())
 }
 
 // IsAhead reports whether the copy has been changed for a later request than the given one.

@@ -127,7 +127,8 @@ func (v *Verifier) Verify(ctx context.Context, o VerifyOptions) (checked Checked
 	if err := r.checkPages(ctx, data, o, &checked); err != nil {
 		return checked, err
 	}
-	err = server.checkIndexes(ctx, o, &checked)
+	// The check sets hint bits, and so may modify every page.
+	err = r.withWriteBack(ctx, data, func() error { return server.checkIndexes(ctx, o, &checked) })
 	return checked, err
 }
 
@@ -165,7 +166,11 @@ func (s *scratchDir) restore(
 		return datadir.Recovered{}, err
 	}
 	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
-	recovered, err := s.r.recoverTo(ctx, server, o)
+	var recovered datadir.Recovered
+	err := s.r.withWriteBack(ctx, s.data(), func() (err error) {
+		recovered, err = s.r.recoverTo(ctx, server, o)
+		return err
+	})
 	if err != nil {
 		return recovered, err
 	}

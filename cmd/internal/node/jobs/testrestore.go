@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/base/pace"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/recovery"
 )
@@ -169,6 +170,7 @@ func (t *restoreTest) fetch(ctx context.Context, dir string) error {
 	o := pitr.FetchOptions(t.env, t.inst, t.repository, t.entry, scratchTablespaces, dir)
 	o.Progress = t.progress.In("restoring")
 	o.Pace = t.pacer.Wait
-	o.NoFlush = true // the files need not survive a crash
+	o.NeedsWriteBack = pace.KernelWritesBackSoon // the node's server shares the disk
+	o.NoFlush = true                             // the files need not survive a crash
 	return restore.Fetch(ctx, o)
 }
