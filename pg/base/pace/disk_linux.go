@@ -14,8 +14,8 @@ const (
 )
 
 // WithLowDiskPriority runs fn on a thread whose disk requests have the lowest priority that cannot starve. Goroutines
-// that fn starts are not affected. The priority has an effect only with an I/O scheduler that supports it, such as BFQ.
-// See ioprio_set(2).
+// that fn starts are not affected. The priority has an effect only with the I/O scheduler BFQ. mq-deadline would need the
+// class "idle", in which a read can keep a page of the database locked for ten seconds. See ioprio_set(2).
 func WithLowDiskPriority(fn func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

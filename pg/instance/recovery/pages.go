@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/pace"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 )
@@ -154,16 +155,21 @@ func (c *pageCheck) run(ctx context.Context, files []relationFile) (err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	for range c.options.Workers {
 		group.Go(func() error {
-			buffer := make([]byte, readBytes)
-			for f := range queue {
-				if err := c.checkFile(ctx, f, buffer); err != nil {
-					return err
-				}
-			}
-			return nil
+			return pace.WithLowDiskPriority(func() error { return c.work(ctx, queue) })
 		})
 	}
 	return group.Wait()
+}
+
+// work checks files until there are no more.
+func (c *pageCheck) work(ctx context.Context, queue <-chan *relationFile) error {
+	buffer := make([]byte, readBytes)
+	for f := range queue {
+		if err := c.checkFile(ctx, f, buffer); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // queueOf returns a closed channel with the items, from which workers take them in order.

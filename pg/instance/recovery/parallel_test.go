@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -148,5 +149,31 @@ func TestOnlyTheTemporaryServerOfAVerificationHasALowPriority(t *testing.T) {
 	}
 	if after := priorityOf(os.Getpid()); after != before {
 		t.Errorf("this process had %s, and now has %s", before, after)
+	}
+}
+
+func TestAVerificationReadsPagesWithALowDiskPriority(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	w := pgtest.NewArchivedPrimary(t)
+	w.BackUp(t)
+	var priorities sync.Map
+	o := recovery.VerifyOptions{Fetch: w.Fetch, Workers: 2}
+	o.Pace = func(context.Context, int) error {
+		const callingThread = 0
+		io, _, _ := unix.Syscall(unix.SYS_IOPRIO_GET, 1, callingThread, 0)
+		priorities.Store(fmt.Sprintf("%d/%d", io>>13, io&7), true)
+		return nil
+	}
+	if _, err := w.Recovery.Verify(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	var got []any
+	for priority := range priorities.Range {
+		got = append(got, priority)
+	}
+	if len(got) != 1 || got[0] != "2/7" {
+		t.Errorf("the readers have the classes and levels %v, want 2/7", got)
 	}
 }
