@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"encoding/binary"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
@@ -176,11 +178,23 @@ func TestABackupOfADamagedDatabaseCanBeRestored(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		page[1]++ // raises its LSN; a base backup does not verify a page that is newer than its start
-		if err := os.WriteFile(path, page, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		broken := c.BackUp("--full")
+		// A backup accepts a wrong checksum only if the page's LSN is within the backup's WAL. The backup's first
+		// checkpoint uses the segment after the switch, so that WAL normally begins with the following one.
+		const withinNextBackup = "SELECT (pg_current_wal_lsn() + pg_size_bytes(current_setting('wal_segment_size')) + 128)::text"
+		c.Until("a backup has accepted the page", func() bool {
+			c.Exec("a", "SELECT pg_switch_wal()")
+			lsn, err := pg.ParseLSN(c.Query("a", withinNextBackup)[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			binary.NativeEndian.PutUint32(page, uint32(lsn>>32))
+			binary.NativeEndian.PutUint32(page[4:], uint32(lsn))
+			if err := os.WriteFile(path, page, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			return c.Ctl("backup", "create", "--full").Code == 0
+		})
+		broken := slices.MaxFunc(backups(c), func(a, b stored) int { return strings.Compare(a.ID, b.ID) }).ID
 		c.CtlFails([]string{"invalid checksums"}, "backup", "verify", broken)
 		if list := c.CtlOK("backup", "list"); !cluster.HasLine(list, []string{broken, "BROKEN"}) {
 			t.Errorf("ramctrl backup list:\n%s", list)
