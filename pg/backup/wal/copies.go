@@ -2,6 +2,7 @@ package wal
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -75,9 +76,12 @@ func (f *CopyFinder) Outdated(end pg.LSN) (copies []DatabaseCopy) {
 	return slices.Compact(copies)
 }
 
-// CheckCopies returns an error if a clone or a rewound directory has an outdated DatabaseCopy, or if its WAL cannot be read.
-// Its recovery begins at start. segments names the WAL from there to the end of the copying, in order, and open opens one of
-// them.
+// ErrOutdatedCopy follows the description of a DatabaseCopy in an error of CheckCopies.
+var ErrOutdatedCopy = errors.New("which recovery cannot repeat")
+
+// CheckCopies returns ErrOutdatedCopy if a directory has an outdated DatabaseCopy, and another error if its WAL cannot be
+// read. The directory is a clone, has been rewound, or is that of a crashed standby. Its recovery begins at start. segments
+// names the WAL from there to the latest change that its files can have, in order, and open opens one of them.
 //
 // Otherwise it returns the OIDs of the databases from which recovery makes lasting copies. The caller must check that the
 // server still has them, because the record of a removal follows it, and so may be beyond those segments.
@@ -98,7 +102,7 @@ func CheckCopies(
 	}
 	const end = ^pg.LSN(0) // a standby replays all WAL
 	if copies := f.Outdated(end); len(copies) > 0 {
-		return nil, fmt.Errorf("%s, which recovery cannot repeat", copies[0])
+		return nil, fmt.Errorf("%s, %w", copies[0], ErrOutdatedCopy)
 	}
 	for _, c := range f.created {
 		if c.existsAt(end) && !slices.Contains(sources, c.source.database) {

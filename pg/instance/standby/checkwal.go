@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -46,12 +47,7 @@ func (d dir) checkClonedWAL(ctx context.Context, data string, o CloneOptions) er
 			segments = append(segments, entry.Name())
 		}
 	}
-	templates, err := o.CheckWAL(start, o.SystemID, segments, func(name string) (io.ReadCloser, error) {
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx)
-		}
-		return d.User.OpenRegular(filepath.Join(walDir, name))
-	})
+	templates, err := o.CheckWAL(start, o.SystemID, segments, d.segmentOpener(ctx, walDir))
 	if err != nil || len(templates) == 0 {
 		return err
 	}
@@ -110,6 +106,49 @@ func (w *rewindWAL) check(ctx context.Context, o RewindOptions) error {
 		return err
 	}
 	return checkTemplates(ctx, conn, templates)
+}
+
+// CheckAfterCrash applies check to the WAL that a stopped standby replays a second time because it has crashed. It returns
+// the error of check, or that of reading the directory. It does nothing for a directory in any other state.
+//
+// A primary performs a checkpoint after it has copied a database as files, and so never repeats the copy. A standby performs
+// no restartpoint then.
+func CheckAfterCrash(ctx context.Context, d *datadir.Dir, check WALCheck) error {
+	control, err := d.Control.Read(ctx)
+	if err != nil {
+		return err
+	}
+	if control.State != "in archive recovery" {
+		return nil
+	}
+	reader, err := d.WAL.Open(ctx, control.CheckpointRedo)
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	// The files after the end of the WAL are recycled ones, whose content does not match their names.
+	scan, err := reader.Scan(ctx, control.CheckpointRedo, 0)
+	if err != nil || scan.Last == 0 {
+		return err
+	}
+	size := int64(control.SegmentSize)
+	var segments []string
+	for number := uint64(control.CheckpointRedo) / uint64(size); number <= uint64(scan.End-1)/uint64(size); number++ {
+		segments = append(segments, pg.SegmentName(reader.History().SegmentTimeline(number, size), number, size))
+	}
+	// The remaining templates need no check, because a standby removes files only when it replays the record for that.
+	_, err = check(control.CheckpointRedo, control.SystemID, segments, dir{d}.segmentOpener(ctx, filepath.Join(d.Path, "pg_wal")))
+	return err
+}
+
+// segmentOpener returns a function that opens a file in walDir, for a WALCheck.
+func (d dir) segmentOpener(ctx context.Context, walDir string) func(name string) (io.ReadCloser, error) {
+	return func(name string) (io.ReadCloser, error) {
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		return d.User.OpenRegular(filepath.Join(walDir, name))
+	}
 }
 
 // checkTemplates returns an error unless a server still has the databases with the given OIDs.

@@ -11,9 +11,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/pgtest"
@@ -234,6 +236,50 @@ func TestARewindThatMayLackADatabaseRequiresAClone(t *testing.T) {
 			a.SetUpstream(t, b)
 			wantRows(t, a, b, "copied")
 		})
+	}
+}
+
+func TestACrashedStandbyThatWouldCopyAnOutdatedTemplateFailsItsCheck(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a, b := pgtest.Pair(t)
+	stopAutovacuum(t, a, b)
+	createOriginal(t, a)
+	restartpoint := func() {
+		a.SQL(t, "CHECKPOINT")
+		b.AwaitReplay(t, a)
+		b.SQL(t, "CHECKPOINT")
+	}
+	crashAndCheck := func() error {
+		b.AwaitReplay(t, a)
+		if err := b.Process.Stop(t.Context(), guard.Immediate, time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		return standby.CheckAfterCrash(t.Context(), b.Data, wal.CheckCopies)
+	}
+
+	restartpoint()
+	copyOriginal(t, a)
+	skipSegments(t, a)
+	if err := crashAndCheck(); err != nil {
+		t.Fatalf("with an unchanged template: %v", err)
+	}
+	wantRows(t, b, a, "copied")
+
+	extendOriginal(t, a)
+	restartpoint()
+	if err := crashAndCheck(); err != nil {
+		t.Fatalf("after a restartpoint: %v", err)
+	}
+	wantRows(t, b, a, "copied")
+
+	a.SQL(t, "DROP DATABASE copied")
+	restartpoint()
+	copyOriginal(t, a)
+	a.SQL(t, "DROP DATABASE original")
+	if err := crashAndCheck(); !errors.Is(err, wal.ErrOutdatedCopy) {
+		t.Errorf("with a dropped template: got %v, want ErrOutdatedCopy", err)
 	}
 }
 

@@ -140,6 +140,12 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 			return fmt.Errorf("remove the slots of unfinished table copies: %w", err)
 		}
 	}
+	// A directory with a backup label is new or rewound, and has been checked for that.
+	if a.Role() == state.RoleStandby && !m.latest.Observation().Data.BackupLabel {
+		if err := m.data.CheckAfterCrash(ctx, inst); err != nil {
+			return err
+		}
+	}
 	// A standby loads the copies of the primary's logical slots only when it starts.
 	m.SlotCopies.Install(inst, a)
 	m.data.Prover.AnnounceStart(inst)

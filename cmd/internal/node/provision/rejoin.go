@@ -59,6 +59,21 @@ func (pr *Provisioner) Rejoin(
 	return pr.Prover.setDurably(inst, stored)
 }
 
+// CheckAfterCrash must precede the start of a standby. The error matches agent.ErrImpossible if the standby has crashed, and
+// its recovery would replace a database with a copy of a template that has changed since (S11).
+func (pr *Provisioner) CheckAfterCrash(ctx context.Context, inst *instance.Instance) error {
+	err := standby.CheckAfterCrash(ctx, inst.Data, wal.CheckCopies)
+	if errors.Is(err, wal.ErrOutdatedCopy) {
+		return agent.Mark(agent.ErrImpossible, fmt.Errorf("shortly before the standby crashed, %w", err))
+	}
+	if err != nil && ctx.Err() == nil {
+		// PostgreSQL receives damaged WAL again, or reports why it cannot start.
+		pr.env.Log.Warn().Err(err).Msg("could not check the WAL for copied databases; if one was copied as files just before " +
+			"this standby crashed, run ramctrl nodes reinit")
+	}
+	return ctx.Err()
+}
+
 // detectUnwatchedCommits breaks the custody of a former primary that has commits from a run which ram has not seen, as
 // in single-user mode. Such commits have waited for no standby, so the directory must be kept (S7).
 func (pr *Provisioner) detectUnwatchedCommits(ctx context.Context, inst *instance.Instance, c pg.WALComparison) error {
