@@ -136,7 +136,14 @@ var ErrTablespaceMissing = errors.New("a tablespace is missing")
 // PostgreSQL would start all the same, and its replay would create the files that it needs, with only the latest pages.
 func (t *Tablespaces) checkPresent() error {
 	links, err := TablespaceLinks(t.dir.User, t.dir.Path)
-	if err != nil && t.dir.CheckStopped() == nil {
+	if err == nil && len(links) == 0 {
+		return nil
+	}
+	// A tablespace on storage that hangs must not block the observations of a running server.
+	if t.dir.CheckStopped() != nil {
+		return nil
+	}
+	if err != nil {
 		return err
 	}
 	prefix := TablespacePrefix(t.dir.Major)
@@ -146,12 +153,13 @@ func (t *Tablespaces) checkPresent() error {
 			continue
 		}
 		if t.dir.CheckStopped() != nil {
-			return nil // a running server may be dropping the tablespace
+			return nil // a server has started meanwhile, and may be dropping the tablespace
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%w: %v; check its disk", ErrTablespaceMissing, err)
 		}
-		return fmt.Errorf("%w: pg_tblspc/%s links to %s, which has no directory %s*; mount its disk",
+		return fmt.Errorf("%w: pg_tblspc/%s links to %s, which has no directory %s*; mount its disk, or create that "+
+			"directory if the tablespace has never held tables",
 			ErrTablespaceMissing, name, links[name], prefix)
 	}
 	return nil
