@@ -46,8 +46,9 @@ func nextLeader(rec *state.Record, obs state.Observed, readyToDecide bool) (t Tr
 		return Transfer{}, false
 	}
 	t = Transfer{To: to, LeavesZone: failover.MustLeaveZone(rec, obs)}
-	// This move cannot wait for the end of a pause or a run, because the request that ends either may not arrive.
-	if readiness.APIIsBlocked(obs, obs.Leader) {
+	// This move cannot wait for the end of a pause or a run, because the request that ends either may not arrive. It waits
+	// only for current reports.
+	if readyToDecide && readiness.APIIsBlocked(obs, obs.Leader) {
 		t.Reason = "another node cannot connect to the API port of this node"
 		return t, true
 	}
