@@ -127,16 +127,21 @@ func (s *RestoreService) submit(
 	if reserved := s.store.Record().Reservation; reserved != nil {
 		resp.Warnings = append(resp.Warnings, reserved.String())
 	}
-	if !dryRun {
-		if err := s.displaceVerifications(ctx, *change.Operation, r.By); err != nil {
-			return resp, err
-		}
-	}
 	// This assignment is never committed. It only describes the restore to the node that checks it.
 	a := s.store.Record().Assignments[r.Node]
 	a.Duty, a.Data.Source = state.Primary{}.Duty(), state.RestoreFrom(&r.Source)
 	if err := s.checkRestore(ctx, a); err != nil || dryRun {
 		return resp, err
+	}
+	// Verifications prevent only a restore that begins by stopping writes. Otherwise the leader stops them during the staging.
+	if s.store.Record().AdmitUpdate(*change.Operation) != nil {
+		if err := s.displaceVerifications(ctx, *change.Operation, r.By); err != nil {
+			return resp, err
+		}
+		// The first check has not required the disk space that they occupied.
+		if err := s.checkRestore(ctx, a); err != nil {
+			return resp, err
+		}
 	}
 	rec, err := s.operations.operate(ctx, r.By, change)
 	if err != nil {
@@ -149,13 +154,9 @@ func (s *RestoreService) submit(
 // displacementWait is how long a request waits for verifications to stop. It is less than the timeout of clients.
 const displacementWait = 30 * time.Second
 
-// displaceVerifications stops the verifications that prevent the start of a restore, and waits until they have ended. That
-// is necessary only if the restore begins by stopping writes. Otherwise the leader stops them during the staging.
+// displaceVerifications stops the verifications that prevent the start of a restore, and waits until they have ended.
 func (s *RestoreService) displaceVerifications(ctx context.Context, start state.OperationUpdate, by string) error {
 	admit := func() error { return s.store.Record().AdmitUpdate(start) }
-	if admit() == nil {
-		return nil
-	}
 	for _, op := range s.store.Record().ActiveJobs() {
 		if !op.IsVerifying() || !op.Phase.Cancel {
 			continue
