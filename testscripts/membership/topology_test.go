@@ -142,7 +142,12 @@ func TestTopologyWipedDisks(t *testing.T) {
 			if s := c.AwaitConverged(); !slices.Equal(s.Raft.Voters, []string{"a", "b", "c"}) {
 				t.Errorf("voters are %q", s.Raft.Voters)
 			}
-			if aside, _ := filepath.Glob(c.DataDir(name) + ".ram-removed-*"); len(aside) > 0 {
+			// A primary may have written WAL that no standby has. Its proof is gone, so S11 then requires a clone.
+			diverged := strings.Count(c.Log(name), "its WAL differs from the primary's")
+			if name != "a" {
+				diverged = 0
+			}
+			if aside, _ := filepath.Glob(c.DataDir(name) + ".ram-removed-*"); len(aside) > diverged {
 				t.Errorf("the data directory was retired: %q", aside)
 			}
 		})
