@@ -35,3 +35,24 @@ type WALComparison struct {
 	// histories are the same, or have nothing in common.
 	Fork Switchpoint
 }
+
+// UnwatchedRun is where a server that ram did not observe may have begun to write the WAL of a primary. If the disks had
+// returned to a snapshot, other nodes have different WAL at the same positions. The zero UnwatchedRun means that there
+// was no such server.
+type UnwatchedRun struct {
+	// Begin is the position up to which the WAL is the cluster's.
+	Begin LSN `json:"begin"`
+	// AfterBoundary is the end of the record at Begin if that is a boundary (WALScan.Boundaries), and otherwise zero.
+	AfterBoundary LSN `json:"after_boundary,omitempty"`
+}
+
+// MayHide reports whether WAL that ends at the given position may have records that the primary lacks, even if the
+// primary's WAL is longer.
+func (r UnwatchedRun) MayHide(end LSN) bool {
+	if r.Begin == 0 || end <= r.Begin {
+		return false
+	}
+	// The standbys receive the checkpoint of a clean shutdown, with which the next run begins.
+	endsWithBoundary := r.AfterBoundary != 0 && WALScan{End: r.AfterBoundary}.EndsAt(end)
+	return !endsWithBoundary
+}

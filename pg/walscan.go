@@ -2,6 +2,7 @@ package pg
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 )
 
@@ -12,6 +13,8 @@ type WALScan struct {
 	Last, End LSN
 	// Previous is the record that precedes the first one, or zero if the scan has found none.
 	Previous LSN
+	// AfterFirst is the position that follows the first record, or zero if the scan has found none.
+	AfterFirst LSN
 	// Checkpoints are the checkpoint records of both kinds, in order.
 	Checkpoints []LSN
 	// Boundaries are the records that a primary writes when it starts or stops, in order: shutdown checkpoints, which
@@ -81,6 +84,7 @@ func ScanWAL(wal WAL, from, to LSN, segmentSize Bytes) WALScan {
 		if r.isSegmentSwitch() {
 			scan.End = alignLSN(scan.End, LSN(segmentSize))
 		}
+		scan.AfterFirst = cmp.Or(scan.AfterFirst, scan.End)
 	}
 }
 

@@ -121,6 +121,9 @@ func (c *chooser) chooseWithPermittedLoss(best state.Candidate, leaseObjection *
 		// The standby is not known to have the old primary's shutdown checkpoint.
 		c.restartOld(fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, may lack the "+
 			"last writes", best.Node))
+	case !c.in.AcceptLoss && old.WAL.State == state.WALDisputed && c.rule.Old.Lag(best.End()) > 0:
+		// Each of the two nodes may have commits that the other lacks, so an operator decides.
+		c.wait("node %s may lack the last writes of node %s", best.Node, old.Node)
 	case !c.in.AcceptLoss && leaseObjection != nil:
 		// The standby is not known to be within max_lag, which is all the loss that the spec permits.
 		c.restartOldOrRequireLoss(wording.Objection(c.in, best, leaseObjection))

@@ -56,7 +56,7 @@ func rank(in state.FailoverInput) *chooser {
 	}
 	// The primary before the old one may still have the WAL that the standbys lack.
 	c.recallPredecessor()
-	if c.undecided() && in.OldPrimary.WAL.State == state.WALBehind {
+	if c.undecided() && in.OldPrimary.WAL.State.ShowsRollback() {
 		// An old primary that has lost WAL is considered last.
 		c.chooseLastResort()
 	}
@@ -86,6 +86,9 @@ func rankPromised(in state.FailoverInput) *chooser {
 	case c.targetIsManuallyPromoted():
 		// An operator accepts data loss in order to keep the writes of a node that was promoted without ram.
 		c.chooseManuallyPromoted()
+	case in.KeepsDisputedPrimary():
+		// Only an operator can know that the old primary's host has not returned from a snapshot.
+		c.branchOld()
 	case awaited != "":
 		// A switchover waits briefly for a standby in a better condition than the best one so far.
 		c.wait("%s", awaited)

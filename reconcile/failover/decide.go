@@ -187,10 +187,13 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 	automatic := rec.Spec.Failover.Automatic
 	hasSuccessor := automatic && successorBlocker(rec, obs) == ""
 
-	if wal.State == state.WALBehind {
-		// A primary that has lost WAL must not continue its timeline (S4).
+	if wal.State.ShowsRollback() {
+		// A primary that may have lost WAL must not continue its timeline (S4).
 		if hasSuccessor {
 			return beginFailover(rec, wal.Reason)
+		}
+		if wal.State == state.WALDisputed {
+			return NextAction{WaitingFor: wal.Reason + "; " + disputeAdvice(rec.Primary)}
 		}
 		if automatic && state.Synchronous(rec.Sync.All()) {
 			// Only the missing standbys can prove that no acknowledged write is lost, so the cluster waits for them.

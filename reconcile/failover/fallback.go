@@ -91,9 +91,9 @@ func (c *chooser) chooseManuallyPromoted() {
 		fmt.Sprintf("an operator chose to keep the writes made on node %s since it was promoted manually", c.in.Target))
 }
 
-// chooseLastResort decides when no node has been chosen, and the old primary is known to have lost WAL that it wrote,
-// as after the restore of a snapshot. The old primary continues, on a new timeline, only if an operator accepts data
-// loss and no standby can be promoted. Otherwise the failover waits.
+// chooseLastResort decides when no node has been chosen, and the old primary may have lost WAL that it wrote, as after
+// the restore of a snapshot. The old primary continues, on a new timeline, only if an operator accepts data loss and no
+// standby can be promoted. Otherwise the failover waits.
 func (c *chooser) chooseLastResort() {
 	old := c.in.OldPrimary
 	oldCanBranch := old.Dead && old.DataIntact
@@ -101,6 +101,8 @@ func (c *chooser) chooseLastResort() {
 	case c.in.AcceptLoss && !c.best().CanBeChosen() && oldCanBranch:
 		// No standby can be promoted, so the WAL that the old primary still has is the best that remains.
 		c.branchOld()
+	case old.WAL.State == state.WALDisputed:
+		c.wait("%s; %s; %s", old.WAL.Reason, c.decision.Reason, disputeAdvice(old.Node))
 	case c.rule.Synchronous() && !c.in.AcceptLoss:
 		c.wait("%s; no standby is known to have every acknowledged write: %s", old.WAL.Reason, startMissingNodes)
 	default:

@@ -16,7 +16,8 @@ import (
 //
 // WAL can be missing if the host's disks have returned to a snapshot. That is possible after any start of ramd (a cold
 // start). The evidence is the WAL of the other nodes, and the watermark: a position of the primary that the leader has
-// recorded in the cluster state. The result has a Reason unless its State is WALComplete.
+// recorded in the cluster state. WAL that the primary wrote without ram is no evidence; see promotion.CheckUnwatchedRun.
+// The result has a Reason unless its State is WALComplete.
 func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	node := liveness.MonitoredNode(rec)
 	report := obs.Nodes[node].Report
@@ -51,6 +52,7 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	}
 	rule, starting := otherHolders(rec, obs)
 	own := promotion.Evidence{End: check.End, ColdStart: report.ColdStart()}
+	rule, disputing := promotion.CheckUnwatchedRun(rule, own, assigned.Grant.Timeline, report.UnwatchedRun)
 	// holders are the nodes that prevent a better result: they have more WAL, or have not shown the end of theirs.
 	completeness, holders := promotion.CheckWAL(rule, own, assigned.Grant.Timeline, mark.Flushed)
 	var names []string
@@ -69,6 +71,9 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 		return !startsShortly(rec, obs, name)
 	})
 	switch list := strings.Join(names, ", "); {
+	case completeness != promotion.Lost && len(disputing) > 0:
+		return result(state.WALDisputed, "PostgreSQL has run on node %s without ram, so that node may lack the WAL that "+
+			"node %s has after %s", node, disputing[0].Node, report.UnwatchedRun.Begin)
 	case completeness == promotion.Complete:
 		return result(state.WALComplete, "")
 	case completeness == promotion.Lost && list == "":
@@ -243,6 +248,12 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 
 // startMissingNodes is the next action for an operator if the primary's WAL is unproven or behind.
 const startMissingNodes = "start the missing standbys, or continue without them (ramctrl failover --accept-data-loss)"
+
+// disputeAdvice returns the next actions for an operator if the WAL of a primary is state.WALDisputed.
+func disputeAdvice(primary string) string {
+	return fmt.Sprintf("if node %[1]s was not restored from a snapshot, keep its data (ramctrl failover --accept-data-loss "+
+		"--to %[1]s); otherwise start any missing standby, and run ramctrl failover", primary)
+}
 
 // oldPrimaryMayHaveMore reports whether the old primary should be restarted instead of promoting best, because a standby
 // may have lost acknowledged writes that the old primary still has.

@@ -37,6 +37,7 @@ type HostState struct {
 	UsedStartPermit  uint64
 	ColdStartID      string
 	WALEnd           *state.Position
+	UnwatchedRun     pg.UnwatchedRun
 	SyncEffectiveLSN pg.LSN
 	// Suspended is set while a guard of version 0.2 keeps a primary without a lease from serving. The server is then
 	// unresponsive.

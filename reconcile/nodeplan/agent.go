@@ -133,6 +133,7 @@ func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 			SyncEffectiveLSN: h.SyncEffectiveLSN,
 			ManualPromotion:  h.ManuallyPromoted,
 			WALEnd:           h.WALEnd,
+			UnwatchedRun:     h.UnwatchedRun,
 			StuckRestart:     h.StuckRestart,
 		},
 		ConfigFacts: state.ConfigFacts{

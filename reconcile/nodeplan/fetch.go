@@ -31,6 +31,24 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 	return LacksStream(a, host.Server) && notStreamingFor >= fetchDelay
 }
 
+// WithholdsWAL reports whether a primary must not archive, because a server that ram did not observe may have written
+// its WAL on a snapshot. A standby would fetch those segments in place of its own, which have the lost commits. paused is
+// whether the cluster is paused.
+func WithholdsWAL(a state.Assignment, host HostState, paused bool) bool {
+	switch {
+	case host.ColdStartID == "", host.Server.Guarded:
+		return false // ram has started the server, after the check of its WAL
+	case a.BeingAdopted(), a.Release() != nil, a.Fenced():
+		return false // an operation controls the server, and needs its WAL in the archive
+	case host.Server.State == pg.ServerUnknown:
+		return false // nothing shows another program's server
+	case host.Server.State != pg.ServerStopped:
+		return !paused // in a pause, the server may run for long, and the standbys stream from it anyway
+	}
+	isBeingRead := host.WALEnd != nil && host.WALEnd.LSN == 0
+	return isBeingRead || host.UnwatchedRun != pg.UnwatchedRun{}
+}
+
 // LacksStream reports whether a server runs as a standby, and needs WAL that it does not receive.
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	if s.State == pg.ServerStarting {

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -51,6 +52,30 @@ func TestADelayedStandbyFetchesWALOnlyWithoutABacklog(t *testing.T) {
 		host.Server.ReplayPending = backlog
 		if got := nodeplan.MayFetchWAL(a, host, time.Hour); got == backlog {
 			t.Errorf("MayFetchWAL = %v with ReplayPending = %v", got, backlog)
+		}
+	}
+}
+
+func TestWithholdsWAL(t *testing.T) {
+	stopped, manual := pg.Server{State: pg.ServerStopped}, pg.Server{State: pg.ServerRunning}
+	end, run := &state.Position{Timeline: 1, LSN: 0x900}, pg.UnwatchedRun{Begin: 0x300}
+	for name, test := range map[string]struct {
+		host               nodeplan.HostState
+		warm, paused, want bool
+	}{
+		"ram's server":                {host: nodeplan.HostState{Server: pg.Server{State: pg.ServerStarting, Guarded: true}}},
+		"a manual server":             {host: nodeplan.HostState{Server: manual}, want: true},
+		"a manual server in a pause":  {host: nodeplan.HostState{Server: manual}, paused: true},
+		"ramd has kept running":       {host: nodeplan.HostState{Server: manual}, warm: true},
+		"the WAL is being read":       {host: nodeplan.HostState{Server: stopped, WALEnd: &state.Position{}}, want: true},
+		"only ram's server has run":   {host: nodeplan.HostState{Server: stopped, WALEnd: end}},
+		"an unwatched server has run": {host: nodeplan.HostState{Server: stopped, WALEnd: end, UnwatchedRun: run}, want: true},
+	} {
+		if !test.warm {
+			test.host.ColdStartID = "after a reboot"
+		}
+		if got := nodeplan.WithholdsWAL(state.Assignment{}, test.host, test.paused); got != test.want {
+			t.Errorf("%s: WithholdsWAL = %v, want the opposite", name, got)
 		}
 	}
 }

@@ -128,6 +128,7 @@ func (h *host) observe() nodeplan.HostState {
 	}
 	if l.NeedsWALEnd(h.ramd.assignment) {
 		l.WALEnd = h.walEnd()
+		l.UnwatchedRun = h.unwatchedRun(l.Data)
 	} else {
 		h.ramd.walRead = false
 	}

@@ -51,15 +51,22 @@ func (d *disk) lastCheckpoint(n int) int {
 	return 0
 }
 
-// scan is pg.ScanWAL. Like PostgreSQL, a disk keeps the WAL from its latest checkpoint on.
+// oldestRetained returns the index of the first record that can be read. Like PostgreSQL, a disk keeps the WAL from its
+// latest checkpoint on.
+func (d *disk) oldestRetained() int { return min(d.oldest, d.lastCheckpoint(d.flushed)) }
+
+// scan is pg.ScanWAL.
 func (d *disk) scan(from, to pg.LSN) pg.WALScan {
 	scan := pg.WALScan{End: from}
 	first := int((from - lsn(0)) / (lsn(1) - lsn(0)))
-	if first < min(d.oldest, d.lastCheckpoint(d.flushed)) {
+	if first < d.oldestRetained() {
 		return scan
 	}
 	for i := first; i < len(d.wal) && (to == 0 || lsn(i+1) <= to); i++ {
-		scan.Last, scan.End = lsn(i), lsn(i+1)
+		scan.Last, scan.End, scan.AfterFirst = lsn(i), lsn(i+1), lsn(first+1)
+		if first > 0 {
+			scan.Previous = lsn(first - 1)
+		}
 		if d.wal[i].kind.isCheckpoint() {
 			scan.Checkpoints = append(scan.Checkpoints, lsn(i))
 		}
@@ -145,12 +152,19 @@ func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 	return l
 }
 
+// unwatchedRun is provision.UnwatchedRun.
+func (h *host) unwatchedRun(data pg.DataDirectory) pg.UnwatchedRun {
+	d := &h.disk
+	data.Checkpoint = lsn(d.lastCheckpoint(d.flushed))
+	return h.proofFiles.proof.UnwatchedRun(data, lsn(d.oldestRetained()), d.scan)
+}
+
 // recordStart records that ramd, or another program, has started a postmaster.
 func (h *host) recordStart(byRam bool) {
 	h.w.starts++
 	h.disk.lastStart, h.disk.startedByRam = h.w.starts, byRam
 	if byRam {
-		h.proofFiles.proof.Start, h.proofFiles.proof.ReceivedUpTo = h.w.starts, 0
+		h.proofFiles.proof = h.proofFiles.proof.Started(h.w.starts)
 	}
 }
 

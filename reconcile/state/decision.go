@@ -170,12 +170,19 @@ const (
 	WALUnproven WALState = "unproven"
 	// WALBehind means that the primary has lost WAL. It continues only as a last resort, on a new timeline.
 	WALBehind WALState = "behind"
+	// WALDisputed means that another node has WAL at positions which the primary wrote in a run that ram did not observe.
+	// The primary has lost that WAL if its host had returned to a snapshot, so only an operator can let it continue. The
+	// state follows from Report.UnwatchedRun, and so does not occur before format 9.
+	WALDisputed WALState = "disputed"
 	// WALBranching means that the primary is being started as a standby, in order to begin a new timeline.
 	WALBranching WALState = "branching"
 )
 
 // mayContinue reports whether the WAL was checked, and no loss was found.
-func (s WALState) mayContinue() bool { return s != WALUnchecked && s != WALBehind }
+func (s WALState) mayContinue() bool { return s != WALUnchecked && !s.ShowsRollback() }
+
+// ShowsRollback reports whether there is evidence, certain or not, that the primary has lost WAL.
+func (s WALState) ShowsRollback() bool { return s == WALBehind || s == WALDisputed }
 
 // Candidate is a node that may become the primary, or whose promise may count toward a quorum.
 type Candidate struct {

@@ -214,6 +214,11 @@ func (in FailoverInput) oldPrimaryWAL() promotion.Completeness {
 	return promotion.Unproven
 }
 
+// KeepsDisputedPrimary reports whether an operator has chosen the data of an old primary whose WAL is WALDisputed.
+func (in FailoverInput) KeepsDisputedPrimary() bool {
+	return in.OldPrimary.WAL.State == WALDisputed && in.AcceptLoss && in.Target == in.OldPrimary.Node
+}
+
 // HasShutdownCheckpoint reports whether n can be chosen and has the last record that the old primary wrote.
 func (in FailoverInput) HasShutdownCheckpoint(n Candidate) bool {
 	return n.CanBeChosen() && in.OldPrimary.Evidence().PrecedesEnd(n.End())

@@ -120,6 +120,8 @@ type ReplicationFacts struct {
 	// WALEnd is the end of the WAL of a stopped primary, or the zero Position while the agent reads that WAL. It is nil
 	// for any other server.
 	WALEnd *Position `json:"wal_end,omitempty"`
+	// UnwatchedRun is set together with WALEnd if a server that ram did not observe may have written the last of that WAL.
+	UnwatchedRun pg.UnwatchedRun `json:"unwatched_run,omitzero" since:"9"`
 	// SyncEffectiveLSN is the end of WAL at the time when a new session first observed the current value of
 	// synchronous_standby_names; zero until then.
 	SyncEffectiveLSN pg.LSN `json:"sync_effective_lsn,omitempty"`

@@ -140,6 +140,8 @@ func TestStandbyWhoseOwnCheckpointWasOverwritten(t *testing.T) {
 	awaitReceipt(c, "b")
 	c.PgCtl("b", "stop", "-w", "-m", "immediate")
 	c.Start("a", "b")
+	awaitDispute(c) // node c has streamed from the manually started primary
+	c.CtlOK("failover", "--accept-data-loss", "--to", "a", "--auto-approve", "--detach")
 	wantOrdersAfterClone(t, c, "b")
 }
 

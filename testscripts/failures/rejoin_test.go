@@ -1,7 +1,6 @@
 package failures
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -85,11 +84,7 @@ func TestStandbyOnWhichAnotherServerHasRun(t *testing.T) {
 	c.Part("after a power failure, it counts without the primary despite a manual start", func(t *testing.T) {
 		c.Write()
 		c.KillTree(cluster.ABC...)
-		// After a reboot, no process would have the ID in the lock files.
-		socketLock := filepath.Join(c.StateDir("b"), "run", ".s.PGSQL.5432.lock")
-		if err := errors.Join(os.Remove(filepath.Join(c.DataDir("b"), "postmaster.pid")), os.Remove(socketLock)); err != nil {
-			t.Fatal(err)
-		}
+		removeLockFiles(t, c, "b")
 		startManually(t, c, "b", true)
 		c.Start("b", "c")
 		c.Until("ram accepts a failover", func() bool { return c.Ctl("failover", "--to", "b", "--auto-approve").Code == 0 })

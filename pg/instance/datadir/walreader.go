@@ -137,6 +137,23 @@ func (w *WAL) End(ctx context.Context) (pg.Timeline, pg.LSN, error) {
 	return r.Timeline(), end, wal.err
 }
 
+// Oldest returns the first position between two records from which pg_wal has all segments up to the latest checkpoint.
+// It returns an error if the control file or a segment cannot be read, or ctx is done.
+func (w *WAL) Oldest(ctx context.Context) (pg.LSN, error) {
+	r, err := w.Open(ctx, 0)
+	if err != nil {
+		return 0, err
+	}
+	defer r.Close()
+	number := uint64(r.control.Checkpoint) / uint64(r.segmentSize)
+	for r.timelines[number-1] != 0 {
+		number--
+	}
+	wal := &checkedWAL{WAL: r, ctx: ctx}
+	oldest, _ := pg.FirstRecord(wal, pg.LSN(number)*pg.LSN(r.segmentSize), r.control.Checkpoint)
+	return oldest, wal.err
+}
+
 // checkedWAL records a failure to read WAL that exists, and fails once ctx is done.
 type checkedWAL struct {
 	pg.WAL

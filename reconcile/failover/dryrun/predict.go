@@ -41,6 +41,10 @@ func (p *previewer) predict() {
 		if previous == p.Primary {
 			p.Loss.Text = fmt.Sprintf("any writes that node %s has lost, which only a missing standby would have", previous)
 		}
+		if previous == p.Primary && in.OldPrimary.WAL.State == state.WALDisputed {
+			p.Loss.Text = fmt.Sprintf("all writes since the snapshot, if node %s was restored from one; the standbys must "+
+				"then be re-cloned", previous)
+		}
 		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", previous)
 		p.checkOldPrimary(expected)
 		return

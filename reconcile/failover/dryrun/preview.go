@@ -185,6 +185,9 @@ func (p *previewer) checkTarget() {
 	if p.target == "" {
 		return
 	}
+	if p.target == p.Primary && failover.Expect(p.rec, p.obs, p.Kind, p.target, p.acceptLoss).KeepsDisputedPrimary() {
+		return // such a primary is not restarted automatically
+	}
 	view := p.obs.Nodes[p.target]
 	if rejection := p.invalidTarget(); rejection != "" {
 		p.Rejections.Add(state.CodeTargetIneligible, "%s", rejection)

@@ -86,7 +86,7 @@ func (c *explainer) candidateReason(n state.Candidate) string {
 // while it runs as a standby.
 func (c *explainer) oldPrimaryReason() string {
 	switch wal := c.in.OldPrimary.WAL; {
-	case wal.State == state.WALBehind, wal.Reason != "" && c.decision.Chosen == "":
+	case wal.State.ShowsRollback(), wal.Reason != "" && c.decision.Chosen == "":
 		return "it was the primary; " + wal.Reason
 	case c.in.OldPrimary.Restartable() && c.decision.Chosen == "":
 		return "it was the primary; it has stopped and can be restarted"

@@ -54,6 +54,30 @@ func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) 
 	return Complete, nil
 }
 
+// CheckUnwatchedRun completes CheckWAL for a primary whose last WAL may come from a server that ram did not observe. After
+// a cold start, the length of that WAL proves nothing: the server may have run on a snapshot, and written other records
+// at the positions of the lost ones.
+//
+// disputing has the holders whose WAL reaches into the run. The first result is a copy of c for CheckWAL, in which an
+// Unverified holder whose bound reaches into the run is Unseen. The other arguments are as for CheckWAL.
+func CheckUnwatchedRun(c *Case, own Evidence, timeline pg.Timeline, run pg.UnwatchedRun) (_ *Case, disputing []Evidence) {
+	if !own.ColdStart {
+		return c, nil // the run has continued the WAL that ram saw the primary write
+	}
+	next := *c
+	next.Holders = slices.Clone(c.Holders)
+	for i, e := range c.Holders {
+		if e.Holder == Unverified && run.MayHide(e.DamagedUpTo) {
+			next.Holders[i].Standing = Unseen
+		}
+		sameHistory := e.End.Timeline <= max(own.End.Timeline, timeline)
+		if sameHistory && run.MayHide(e.End.LSN) {
+			disputing = append(disputing, e)
+		}
+	}
+	return &next, disputing
+}
+
 // Against returns a copy of c for the comparison with a primary. An Unverified holder has WAL that may not be the
 // cluster's. In the copy, such a holder is Unseen if it may have confirmed WAL that the primary lacks. Its position
 // shows neither that the primary has lost WAL, nor that it has lost none.

@@ -51,6 +51,9 @@ type Proof struct {
 	Checkpoint pg.Position `json:"checkpoint,omitzero"`
 	// Watched is the latest checkpoint with which ram has seen the server run as its primary.
 	Watched pg.LSN `json:"watched,omitempty"`
+	// Running is the position at which ram first saw the server run as its primary, after ram's latest start or promotion
+	// of it. It is zero until then.
+	Running pg.LSN `json:"running,omitempty"`
 	// ReceivedUpTo is as in pg.DataDirectory.
 	ReceivedUpTo pg.LSN `json:"received_up_to,omitempty"`
 }
@@ -150,6 +153,14 @@ func (p Proof) ShutDown(start int64, c pg.ControlData) Proof {
 	return p
 }
 
+// Started returns the proof after ram has started the server. start is as in Host.
+func (p Proof) Started(start int64) Proof {
+	p.Start = start
+	p.ReceivedUpTo = 0
+	p.Running = 0
+	return p
+}
+
 // withStart breaks custody if another program has started a server since the last observation.
 func (p Proof) withStart(h Host) Proof {
 	if h.Start == p.Start {
@@ -191,9 +202,10 @@ func (p Proof) withRole(h Host) Proof {
 		return p
 	}
 	// Verify permits pg_rewind only after a checkpoint that the server has written itself, so the proof records one.
-	written := Proof{Custody: Written, Start: p.Start, Watched: p.Watched}
+	written := Proof{Custody: Written, Start: p.Start, Watched: p.Watched, Running: p.Running}
 	if isPrimary && h.Data.ControlState == "in production" { // the control file is read after the probe
 		written.Watched = h.Data.Checkpoint
+		written.Running = cmp.Or(p.Running, h.Server.LSN)
 	}
 	switch {
 	case h.Data.RecoveryTimeline > h.Data.Timeline:
@@ -221,6 +233,9 @@ func (p Proof) asStandby() Proof {
 	return p
 }
 
+// twoPages is a length of WAL that includes all of a boundary record.
+const twoPages = 16 << 10
+
 // extend advances End, the position up to which the WAL is known to be the cluster's, over the WAL of a running
 // standby. WAL from a primary is trusted. Other WAL is scanned, and is proven up to its first boundary, a record with
 // which a primary starts or stops. From there on, another server may have written the WAL.
@@ -242,7 +257,6 @@ func (p Proof) extend(h Host) Proof {
 	if p.Boundary != 0 && p.Boundary != h.Shutdown {
 		// The WAL after the boundary does not matter until the comparison. The scan only checks that the boundary has
 		// not been overwritten.
-		const twoPages = 16 << 10
 		return p.withScan(h.Scan(p.Boundary, p.Boundary+twoPages), 0, h.Shutdown)
 	}
 	if h.Server.LSN <= p.End {

@@ -17,7 +17,7 @@ func scanOf(wal string) func(from, to pg.LSN) pg.WALScan {
 	return func(from, to pg.LSN) pg.WALScan {
 		scan := pg.WALScan{End: from}
 		for at := from; int(at) <= len(wal) && wal[at-1] != '-' && (to == 0 || at < to); at++ {
-			scan.Last, scan.End, scan.Previous = at, at+1, from-1
+			scan.Last, scan.End, scan.Previous, scan.AfterFirst = at, at+1, from-1, from+1
 			if strings.ContainsRune("cS", rune(wal[at-1])) {
 				scan.Checkpoints = append(scan.Checkpoints, at)
 			}
@@ -157,7 +157,7 @@ func TestObserve(t *testing.T) {
 		},
 		"a running primary records its latest checkpoint": {
 			written, with(standby("crrSr"), func(h *rejoin.Host) { h.Granted, h.Server.Recovery, h.Data.ControlState = true, false, "in production" }),
-			rejoin.Proof{Custody: rejoin.Written, Start: ramStart, Checkpoint: written.Checkpoint, Watched: 4},
+			rejoin.Proof{Custody: rejoin.Written, Start: ramStart, Checkpoint: written.Checkpoint, Watched: 4, Running: 6},
 			pg.WALProven,
 		},
 		"a promoted server has no checkpoint of its own yet": {
@@ -267,6 +267,46 @@ func TestShutDownProvesOnlyWALFromThePrimary(t *testing.T) {
 		p := rejoin.Proof{Custody: test.custody, Start: ramStart, End: 3}
 		if got := p.ShutDown(test.start, pg.ControlData{State: test.state, MinRecoveryEnd: 9}).End; got != test.want {
 			t.Errorf("%s: the proof ends at %d, want %d", name, got, test.want)
+		}
+	}
+}
+
+func TestUnwatchedRun(t *testing.T) {
+	written := rejoin.Proof{Custody: rejoin.Written, Watched: 1, Running: 2}
+	broken := written.Break()
+	at := func(boundary pg.LSN) pg.UnwatchedRun {
+		return pg.UnwatchedRun{Begin: boundary, AfterBoundary: boundary + 1}
+	}
+	for name, test := range map[string]struct {
+		proof             rejoin.Proof
+		wal, controlState string
+		want              pg.UnwatchedRun
+	}{
+		"a power failure":                          {written, "crr", "in production", pg.UnwatchedRun{}},
+		"checkpoints while ramd was down":          {written, "--rcrc", "in production", pg.UnwatchedRun{}},
+		"a clean shutdown":                         {written, "crrS", "shut down", pg.UnwatchedRun{}},
+		"a shutdown that has removed WAL":          {written, "--rS", "shut down", pg.UnwatchedRun{}},
+		"a start by ram that was not observed":     {written.Started(ramStart), "crSrr", "in production", pg.UnwatchedRun{}},
+		"a manual start and stop":                  {broken, "crrSS", "shut down", at(4)},
+		"a manual start, and a crash":              {broken, "crrS", "in production", at(4)},
+		"a manual start after one by ram":          {written.Started(ramStart).Break(), "crSrS", "shut down", at(3)},
+		"single-user mode":                         {written, "crSrS", "shut down", at(3)},
+		"single-user mode that has removed WAL":    {written, "--rSrS", "shut down", at(4)},
+		"a manual start that has removed its mark": {broken, "---rcrS", "shut down", pg.UnwatchedRun{Begin: 1}},
+		"a switchover before the first checkpoint": {
+			rejoin.Proof{Custody: rejoin.Written, Watched: 1, Running: 5}, "crSPrS", "shut down", pg.UnwatchedRun{},
+		},
+		"data that is older than the proof": {
+			rejoin.Proof{Custody: rejoin.Written, Watched: 5, Running: 2}, "crSrrrS", "shut down", pg.UnwatchedRun{Begin: 1},
+		},
+		"a snapshot of a standby that was promoted manually": {
+			rejoin.Proof{Custody: rejoin.Broken, End: 3}, "crPrS", "shut down", pg.UnwatchedRun{Begin: 3},
+		},
+	} {
+		h := stopped(test.wal, test.controlState, ramStart)
+		oldest := pg.LSN(strings.LastIndex(test.wal, "-") + 2)
+		if got := test.proof.UnwatchedRun(h.Data, oldest, h.Scan); got != test.want {
+			t.Errorf("%s: the run in %q is %+v, want %+v", name, test.wal, got, test.want)
 		}
 	}
 }

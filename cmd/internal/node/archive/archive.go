@@ -31,6 +31,8 @@ type Archive struct {
 	observedSystem atomic.Uint64
 	// released is set by Drain, and cleared by Resume.
 	released atomic.Bool
+	// withheld is the argument of the latest call of Withhold.
+	withheld atomic.Bool
 	// finishing is set by Finish.
 	finishing atomic.Bool
 	// unreadAt is the last time at which WAL was released without having been read back, or nil.
@@ -141,6 +143,10 @@ func (ar *Archive) Update(a state.Assignment, observed nodeplan.HostState) {
 	}
 }
 
+// Withhold sets whether a primary keeps its WAL out of the repository; see nodeplan.WithholdsWAL. It may be called at any
+// time.
+func (ar *Archive) Withhold(withheld bool) { ar.withheld.Store(withheld) }
+
 // assignedSystem returns the system whose WAL this node archives and fetches. It differs from the cluster's on a standby
 // that stays on the old version after a major upgrade.
 func (ar *Archive) assignedSystem() pg.SystemID {
@@ -161,6 +167,9 @@ func (ar *Archive) role() wal.Role {
 		return wal.ExternalPrimary
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
+	case isPrimary && ar.withheld.Load():
+		// The WAL may not be the cluster's. The agent stops a server that runs on it, which archiving must not delay.
+		return wal.Stopping
 	case ar.finishing.Load():
 		// Finish archives the WAL that a primary has left when it stopped together with ramd, and needs no lease.
 		return wal.Primary

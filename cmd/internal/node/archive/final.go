@@ -61,6 +61,9 @@ func (ar *Archive) Finish(ctx context.Context) error {
 	if !isResponsible || previous == nil || previous.repository() == "" {
 		return nil
 	}
+	if ar.withheld.Load() {
+		return errors.New("the WAL has not been shown to be the cluster's since ramd started")
+	}
 	ar.finishing.Store(true)
 	service, err := newWALService(ar, previous.user)
 	if err != nil {

@@ -163,6 +163,7 @@ func New(c Config) *Manager {
 	})
 	m.walEnd = walEndReader{log: env.Log, done: m.Server.SignalExited}
 	m.Archive = archive.New(env, c.ArchiveLogger, m.Server, m.latest, m.Lease)
+	m.Archive.Withhold(true) // until the first observation
 	m.summarizer = archive.NewSummarizer(env, m.Server, m.latest)
 	m.disks = disks.NewMonitor(env, m.Server)
 	m.kept = newKeptFiles(env.Log, m.Server)

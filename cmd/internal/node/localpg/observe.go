@@ -37,10 +37,12 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	// The leader permits the restart of a stopped primary only when it knows where the WAL ends. That position is read in
 	// the background.
 	if observed.NeedsWALEnd(a) {
-		observed.WALEnd = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), observed.Data)
+		proof := m.data.Prover.Proof()
+		observed.WALEnd, observed.UnwatchedRun = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), observed.Data, proof)
 	} else {
 		m.walEnd.reset()
 	}
+	m.Archive.Withhold(nodeplan.WithholdsWAL(a, observed, m.env.Record().Pause != nil))
 	// The server has just become available, so the other nodes should repeat their failed checks of it.
 	if observed.Server.State == pg.ServerRunning && m.latest.Observation().Server.State != pg.ServerRunning {
 		go m.serverAvailable(m.env.Lifetime)

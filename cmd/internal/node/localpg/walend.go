@@ -1,16 +1,19 @@
 package localpg
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/provision"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/rejoin"
 )
 
 // walEndReader finds the end of a stopped primary's WAL. It reads in the background, because that can take seconds and
@@ -26,21 +29,30 @@ type walEndReader struct {
 type walRead struct {
 	data   pg.DataDirectory // when the read began
 	cancel context.CancelFunc
-	end    atomic.Pointer[state.Position]
+	proof  rejoin.Proof
+	result atomic.Pointer[walEnd]
 }
 
-// end returns state.Report.WALEnd for a data directory, and begins to read its WAL if necessary.
-func (w *walEndReader) end(ctx context.Context, inst *instance.Instance, data pg.DataDirectory) *state.Position {
-	if w.current != nil && w.current.data == data {
-		return w.current.end.Load()
+// walEnd has the fields WALEnd and UnwatchedRun of a state.Report.
+type walEnd struct {
+	position  state.Position
+	unwatched pg.UnwatchedRun
+}
+
+// end returns state.Report.WALEnd and UnwatchedRun for a data directory, and begins to read its WAL if necessary.
+func (w *walEndReader) end(
+	ctx context.Context, inst *instance.Instance, data pg.DataDirectory, proof rejoin.Proof,
+) (*state.Position, pg.UnwatchedRun) {
+	if w.current != nil && w.current.data == data && w.current.proof == proof {
+		result := w.current.result.Load()
+		return &result.position, result.unwatched
 	}
 	w.reset()
 	ctx, cancel := context.WithCancel(ctx)
-	read, pending := &walRead{data: data, cancel: cancel}, &state.Position{}
-	read.end.Store(pending)
-	w.current = read
-	go w.read(ctx, inst, read)
-	return pending
+	w.current = &walRead{data: data, proof: proof, cancel: cancel}
+	w.current.result.Store(&walEnd{})
+	go w.read(ctx, inst, w.current)
+	return &state.Position{}, pg.UnwatchedRun{}
 }
 
 // walReadRetry is the delay before WAL that could not be read is read again.
@@ -50,15 +62,22 @@ const walReadRetry = 5 * time.Second
 // can replace the primary.
 func (w *walEndReader) read(ctx context.Context, inst *instance.Instance, r *walRead) {
 	for {
-		timeline, lsn, err := inst.Data.WAL.End(ctx)
+		timeline, lsn, endErr := inst.Data.WAL.End(ctx)
+		if endErr != nil {
+			timeline, lsn = r.data.Timeline, r.data.Checkpoint
+		}
+		unwatched, runErr := provision.UnwatchedRun(ctx, inst, r.proof, r.data)
+		if runErr != nil {
+			unwatched = pg.UnwatchedRun{Begin: r.proof.Watched} // any later WAL may have a boundary
+		}
+		err := cmp.Or(endErr, runErr)
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
 			w.log.Warn().Err(err).Msg("could not read the WAL of the stopped primary; retrying")
-			timeline, lsn = r.data.Timeline, r.data.Checkpoint
 		}
-		r.end.Store(&state.Position{Timeline: timeline, LSN: lsn})
+		r.result.Store(&walEnd{position: state.Position{Timeline: timeline, LSN: lsn}, unwatched: unwatched})
 		w.done()
 		if err == nil || !clock.Sleep(ctx, walReadRetry) {
 			return

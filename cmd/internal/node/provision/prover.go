@@ -133,6 +133,20 @@ func scanner(ctx context.Context, inst *instance.Instance, failure *error) func(
 	}
 }
 
+// Proof returns the proof of the latest observation.
+func (p *Prover) Proof() rejoin.Proof { return p.current.Proof }
+
+// UnwatchedRun applies rejoin.Proof.UnwatchedRun to the WAL of a stopped primary, which can take seconds. It returns an
+// error if that WAL cannot be read. Any goroutine may call it.
+func UnwatchedRun(ctx context.Context, inst *instance.Instance, p rejoin.Proof, d pg.DataDirectory) (pg.UnwatchedRun, error) {
+	oldest, err := inst.Data.WAL.Oldest(ctx)
+	if err != nil {
+		return pg.UnwatchedRun{}, err
+	}
+	run := p.UnwatchedRun(d, oldest, scanner(ctx, inst, &err))
+	return run, err
+}
+
 // logChange logs when a standby stops counting because of its WAL, and when it counts again.
 func (p *Prover) logChange(a state.Assignment, standing pg.WALStanding) {
 	if a.Role() != state.RoleStandby || standing == p.logged {
@@ -174,8 +188,7 @@ func (p *Prover) RecordStart(inst *instance.Instance) {
 	lostInPowerFailure := inst.Data.LastCommandLine() == "" // PostgreSQL does not flush the file
 	isAnnouncedStart := startedByRam(inst) || lostInPowerFailure
 	if err == nil && isAnnouncedStart {
-		next.Proof.Start = start
-		next.Proof.ReceivedUpTo = 0
+		next.Proof = next.Proof.Started(start)
 	}
 	p.set(inst, next)
 }

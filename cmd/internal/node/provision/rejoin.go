@@ -34,6 +34,9 @@ func (pr *Provisioner) Rejoin(
 	if err != nil {
 		return err
 	}
+	if err := pr.detectEarlyDivergence(ctx, inst, comparison); err != nil {
+		return err
+	}
 	if err := pr.detectUnwatchedCommits(ctx, inst, comparison); err != nil {
 		return err
 	}
@@ -72,6 +75,22 @@ func (pr *Provisioner) CheckAfterCrash(ctx context.Context, inst *instance.Insta
 			"this standby crashed, run ramctrl nodes reinit")
 	}
 	return ctx.Err()
+}
+
+// detectEarlyDivergence breaks the custody of a former primary whose WAL may differ from the new primary's before their
+// timelines fork. pg_rewind would miss the changes in that WAL, and the directory must be kept if they include commits.
+func (pr *Provisioner) detectEarlyDivergence(ctx context.Context, inst *instance.Instance, c pg.WALComparison) error {
+	stored := pr.Prover.current
+	if c.Match == pg.WALMatches || stored.Proof.Watched == 0 {
+		return nil
+	}
+	run, err := UnwatchedRun(ctx, inst, stored.Proof, pr.latest.Observation().Data)
+	if err != nil || !run.MayHide(c.Fork.LSN) {
+		return err
+	}
+	stored.Proof = stored.Proof.Break()
+	stored.Proof.Boundary = run.Begin
+	return pr.Prover.setDurably(inst, stored)
 }
 
 // detectUnwatchedCommits breaks the custody of a former primary that has commits from a run which ram has not seen, as
