@@ -42,7 +42,11 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	} else {
 		m.walEnd.reset()
 	}
-	m.Archive.Withhold(nodeplan.WithholdsWAL(a, observed, m.env.Record().Pause != nil))
+	// The WAL of a stopped server can be judged only with its assignment and its data directory.
+	canJudge := observed.Server.State != pg.ServerStopped || (err == nil && a.Serial != 0)
+	if canJudge {
+		m.Archive.Withhold(nodeplan.WithholdsWAL(a, observed, m.env.Record().Pause != nil))
+	}
 	// The server has just become available, so the other nodes should repeat their failed checks of it.
 	if observed.Server.State == pg.ServerRunning && m.latest.Observation().Server.State != pg.ServerRunning {
 		go m.serverAvailable(m.env.Lifetime)
