@@ -37,8 +37,8 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	// The leader permits the restart of a stopped primary only when it knows where the WAL ends. That position is read in
 	// the background.
 	if observed.NeedsWALEnd(a) {
-		proof := m.data.Prover.Proof()
-		observed.WALEnd, observed.UnwatchedRun = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), observed.Data, proof)
+		of := walSubject{data: observed.Data, proof: m.data.Prover.Proof(), isColdStart: observed.ColdStartID != ""}
+		observed.WALEnd, observed.UnwatchedRun = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), of)
 	} else {
 		m.walEnd.reset()
 	}

@@ -27,10 +27,25 @@ type walEndReader struct {
 }
 
 type walRead struct {
-	data   pg.DataDirectory // when the read began
-	cancel context.CancelFunc
-	proof  rejoin.Proof
-	result atomic.Pointer[walEnd]
+	walSubject // when the read began
+	cancel     context.CancelFunc
+	result     atomic.Pointer[walEnd]
+}
+
+// walSubject is everything on which the result of a walRead depends.
+type walSubject struct {
+	data        pg.DataDirectory
+	proof       rejoin.Proof
+	isColdStart bool
+}
+
+// unwatchedRun returns state.Report.UnwatchedRun. It may read all WAL since the previous checkpoint, so it does that only
+// after a cold start, when the disks may come from a snapshot.
+func (s walSubject) unwatchedRun(ctx context.Context, inst *instance.Instance) (pg.UnwatchedRun, error) {
+	if !s.isColdStart {
+		return pg.UnwatchedRun{}, nil
+	}
+	return provision.UnwatchedRun(ctx, inst, s.proof, s.data)
 }
 
 // walEnd has the fields WALEnd and UnwatchedRun of a state.Report.
@@ -40,16 +55,14 @@ type walEnd struct {
 }
 
 // end returns state.Report.WALEnd and UnwatchedRun for a data directory, and begins to read its WAL if necessary.
-func (w *walEndReader) end(
-	ctx context.Context, inst *instance.Instance, data pg.DataDirectory, proof rejoin.Proof,
-) (*state.Position, pg.UnwatchedRun) {
-	if w.current != nil && w.current.data == data && w.current.proof == proof {
+func (w *walEndReader) end(ctx context.Context, inst *instance.Instance, of walSubject) (*state.Position, pg.UnwatchedRun) {
+	if w.current != nil && w.current.walSubject == of {
 		result := w.current.result.Load()
 		return &result.position, result.unwatched
 	}
 	w.reset()
 	ctx, cancel := context.WithCancel(ctx)
-	w.current = &walRead{data: data, proof: proof, cancel: cancel}
+	w.current = &walRead{walSubject: of, cancel: cancel}
 	w.current.result.Store(&walEnd{})
 	go w.read(ctx, inst, w.current)
 	return &state.Position{}, pg.UnwatchedRun{}
@@ -66,7 +79,7 @@ func (w *walEndReader) read(ctx context.Context, inst *instance.Instance, r *wal
 		if endErr != nil {
 			timeline, lsn = r.data.Timeline, r.data.Checkpoint
 		}
-		unwatched, runErr := provision.UnwatchedRun(ctx, inst, r.proof, r.data)
+		unwatched, runErr := r.unwatchedRun(ctx, inst)
 		if runErr != nil {
 			unwatched = pg.UnwatchedRun{Begin: r.proof.Watched} // any later WAL may have a boundary
 		}
