@@ -1,6 +1,7 @@
 package failures
 
 import (
+	"path/filepath"
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest"
@@ -12,23 +13,54 @@ import (
 func TestCrashedStandbyKeepsACopiedDatabase(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
-	c := cluster.NewHealthy(t, cluster.ThreeNodes)
+	for name, crashed := range map[string][]string{"one standby": {"b"}, "all hosts": {"a", "b", "c"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := cluster.NewHealthy(t, cluster.ThreeNodes)
+			copyAndDropTemplate(t, c)
+			c.KillTree(crashed...)
+			c.Start(crashed...)
+			c.CheckHealthy()
+			for _, node := range crashed {
+				shop := c.ConnectTo(node, "shop")
+				var orders int
+				if err := shop.QueryRow(t.Context(), "SELECT count(*) FROM orders").Scan(&orders); err != nil || orders != 1000 {
+					t.Errorf("node %s has %d of 1000 orders; error: %v", node, orders, err)
+				}
+				shop.Close(t.Context())
+			}
+			// A delayed standby may have the only copy of the template.
+			if kept, _ := filepath.Glob(c.DataDir("b") + ".ram-removed-*"); len(kept) != 1 {
+				t.Errorf("the old directories of node b are %q, want one", kept)
+			}
+		})
+	}
+}
+
+// copyAndDropTemplate creates the database shop, with 1000 orders, from a template that it then drops. The standbys replay
+// both after their latest restartpoint.
+func copyAndDropTemplate(t *testing.T, c *cluster.Cluster) {
 	c.Exec("a", "CREATE DATABASE original")
 	original := c.ConnectTo("a", "original")
 	if _, err := original.Exec(t.Context(), "CREATE TABLE orders AS SELECT generate_series(1, 1000)"); err != nil {
 		t.Fatal(err)
 	}
 	original.Close(t.Context())
+	standbys := []string{"b", "c"}
 	awaitReplay := func() {
 		end := c.Query("a", "SELECT pg_current_wal_flush_lsn()::text")[0]
-		c.Until("node b has replayed the WAL", func() bool {
-			return c.Query("b", "SELECT (pg_last_wal_replay_lsn() >= '"+end+"')::text")[0] == "true"
-		})
+		for _, node := range standbys {
+			c.Until("node "+node+" has replayed the WAL", func() bool {
+				return c.Query(node, "SELECT (pg_last_wal_replay_lsn() >= '"+end+"')::text")[0] == "true"
+			})
+		}
 	}
 	// The recovery must not create the template again.
 	c.Exec("a", "CHECKPOINT")
 	awaitReplay()
-	c.Exec("b", "CHECKPOINT")
+	for _, node := range standbys {
+		c.Exec(node, "CHECKPOINT")
+	}
 
 	strategy := ""
 	if pgtest.Major(t) >= 15 { // it is the only one before
@@ -37,14 +69,4 @@ func TestCrashedStandbyKeepsACopiedDatabase(t *testing.T) {
 	c.Exec("a", "CREATE DATABASE shop TEMPLATE original"+strategy)
 	c.Exec("a", "DROP DATABASE original")
 	awaitReplay()
-	c.KillTree("b")
-	c.Start("b")
-	c.CheckHealthy()
-
-	shop := c.ConnectTo("b", "shop")
-	defer shop.Close(t.Context())
-	var orders int
-	if err := shop.QueryRow(t.Context(), "SELECT count(*) FROM orders").Scan(&orders); err != nil || orders != 1000 {
-		t.Errorf("node b has %d of 1000 orders; error: %v", orders, err)
-	}
 }

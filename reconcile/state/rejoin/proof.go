@@ -41,6 +41,8 @@ const (
 // Proof is what a node has established about the WAL of one data directory. Positions are zero if they are unknown.
 type Proof struct {
 	Custody Custody `json:"custody,omitempty"`
+	// Refutation is the argument of Refute. It is empty if the WAL itself has refuted the proof.
+	Refutation string `json:"refutation,omitempty"`
 	// Start is the Host.Start of the latest observation.
 	Start int64 `json:"start,omitempty"`
 	// End is the position up to which a standby's WAL is the cluster's.
@@ -179,6 +181,13 @@ func (p Proof) Break() Proof {
 	if p.Custody != Refuted {
 		p.Custody = Broken
 	}
+	return p
+}
+
+// Refute returns the proof of a directory that only a clone can repair, whatever its WAL. reason tells an operator why.
+func (p Proof) Refute(reason string) Proof {
+	p.Custody = Refuted
+	p.Refutation = reason
 	return p
 }
 

@@ -35,6 +35,8 @@ func clone(format string, args ...any) Verdict {
 // alone has run (Written) is ever rewound. Any other directory follows unchanged, or is cloned.
 func Verify(p Proof, c pg.WALComparison) Verdict {
 	switch {
+	case p.Refutation != "":
+		return clone("%s", p.Refutation)
 	case p.Custody == Refuted:
 		return clone("a server that ram did not control may have written to it, and its WAL can no longer show otherwise")
 	case c.Match == pg.WALMatches:

@@ -67,7 +67,14 @@ func (pr *Provisioner) Rejoin(
 func (pr *Provisioner) CheckAfterCrash(ctx context.Context, inst *instance.Instance) error {
 	err := standby.CheckAfterCrash(ctx, inst.Data, wal.CheckCopies)
 	if errors.Is(err, wal.ErrOutdatedCopy) {
-		return agent.Mark(agent.ErrImpossible, fmt.Errorf("shortly before the standby crashed, %w", err))
+		// A refuted node still reports the end of its WAL. After a power failure of all hosts, the primary needs that
+		// position before it starts, and the clone needs the primary.
+		stored := pr.Prover.current
+		stored.Proof = stored.Proof.Refute("shortly before it crashed, " + err.Error())
+		if err := pr.Prover.setDurably(inst, stored); err != nil {
+			return err
+		}
+		return agent.Mark(agent.ErrImpossible, errors.New(stored.Proof.Refutation))
 	}
 	if err != nil && ctx.Err() == nil {
 		// PostgreSQL receives damaged WAL again, or reports why it cannot start.
