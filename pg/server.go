@@ -228,9 +228,9 @@ type Server struct {
 	// AwaitedWAL is set while State is ServerStarting and the server waits for WAL that it needs to reach consistency.
 	// It is the beginning of the segment that the server needs next.
 	AwaitedWAL LSN `json:"awaited_wal,omitempty"`
-	// Crashes is the number of child process crashes under this postmaster, each of which makes PostgreSQL terminate
-	// all sessions and run crash recovery. It is reset ten minutes after the last crash, and when ramd or the
-	// postmaster restarts.
+	// Crashes is the number of child process crashes, each of which makes PostgreSQL terminate all sessions and need
+	// crash recovery. It is reset ten minutes after the last crash, when ramd restarts, and when the postmaster exits
+	// for another reason.
 	Crashes int `json:"crashes,omitempty"`
 	// CrashRecoveryFor is how long the server has been recovering from such a crash; zero if it is not.
 	CrashRecoveryFor time.Duration `json:"crash_recovery_for_ns,omitempty"`

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
 )
 
 // crashResetAfter is the time after the last crash at which pg.Server.Crashes is reset to zero.
@@ -21,9 +22,11 @@ const startupTimeout = 15 * time.Second
 // postmaster.c): connections are rejected while postmaster.pid still has the status "ready", and shared memory is
 // recreated with a new ID in that file. The new ID also reveals a recovery that completed between two probes.
 //
+// If restart_after_crash is off, the postmaster exits instead. Such a crash counts for the next postmaster.
+//
 // The zero value is ready to use.
 type crashDetector struct {
-	pid          int
+	pid          int    // zero once the postmaster is known to have exited
 	sharedMemory string // as of the last accepted connection; empty during recovery
 	recovering   bool
 	crashes      int
@@ -36,6 +39,9 @@ type crashDetector struct {
 // of postmaster.pid, which must have been read before the attempt. Otherwise a server that rejects the attempt and then
 // completes a normal start would appear to be in crash recovery.
 func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.Time) {
+	if c.pid == 0 {
+		c.pid = pid
+	}
 	if pid != c.pid {
 		*c = crashDetector{pid: pid}
 	}
@@ -61,6 +67,20 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 	if crashed {
 		c.crashes = c.recent(now) + 1
 		c.lastCrash = now
+	}
+}
+
+// addExit records that the postmaster has exited. e is the guard's record of the latest exit, or the zero Exit.
+func (c *crashDetector) addExit(e guard.Exit, now time.Time) {
+	// A postmaster that does not restart its children exits with status 1; see PostmasterStateMachine in postmaster.c.
+	exitedAtCrash := e.PID == c.pid && e.Signal == "" && e.Code == 1 && e.Requested == ""
+	switch {
+	case exitedAtCrash && c.recovering:
+		*c = crashDetector{crashes: c.crashes, lastCrash: c.lastCrash} // a rejected connection has revealed this crash
+	case exitedAtCrash && c.sharedMemory != "":
+		*c = crashDetector{crashes: c.recent(now) + 1, lastCrash: now}
+	default:
+		*c = crashDetector{} // the server was stopped, or has failed to start
 	}
 }
 

@@ -33,6 +33,17 @@ func TestProbeCountsCrashes(t *testing.T) {
 			return err == nil && s.State == pg.ServerRunning && s.Crashes == want && s.CrashRecoveryFor == 0
 		})
 	}
+	a.SQL(t, "ALTER SYSTEM SET restart_after_crash = off")
+	a.SQL(t, "SELECT pg_reload_conf()::text")
+	pgtest.WaitFor(t, "the reload", func() bool { return a.SQL(t, "SHOW restart_after_crash") == "off" })
+	crash()
+	pgtest.WaitFor(t, "the exit of the postmaster", func() bool {
+		s, err := a.Monitor.Probe(t.Context(), nil)
+		return err == nil && s.State == pg.ServerStopped
+	})
+	if s := pgtest.Probe(t, a.MustStart(t)); s.Crashes != 3 {
+		t.Errorf("after a crash that has ended the postmaster, %d crashes are counted, want 3", s.Crashes)
+	}
 	a.MustStop(t)
 	if s := pgtest.Probe(t, a.MustStart(t)); s.Crashes != 0 {
 		t.Errorf("a new postmaster has %d crashes", s.Crashes)

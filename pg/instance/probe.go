@@ -177,6 +177,10 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 	server.PID, server.Guarded = mon.process.postmaster()
 	if server.PID == 0 {
 		mon.sessions.cached.drop()
+		if crashes := &mon.sessions.cached.crashes; crashes.pid != 0 {
+			exit, _ := guard.ReadExit(mon.process.exitFile()) // there is none if the guard was killed
+			crashes.addExit(exit, time.Now())
+		}
 		return mon.probeStopped(ctx)
 	}
 	if state := mon.process.guardState(); state == guard.Stopping || state == guard.KillingOrphans {

@@ -59,14 +59,19 @@ func (h *host) withProbeFault(l nodeplan.HostState) nodeplan.HostState {
 	return l
 }
 
-// killBackend kills one process of a running server. The postmaster terminates the others and runs crash recovery,
-// which takes up to ten seconds.
+// killBackend kills one process of a running server. The postmaster terminates the others. It then exits if
+// restart_after_crash is off, and otherwise runs crash recovery, which takes up to ten seconds.
 func (w *World) killBackend(h *host) {
 	s := h.server
 	if s == nil || !s.running || !s.postmaster {
 		return
 	}
 	if inTransition := s.stoppedAt != 0 || s.shuttingDown || s.promotedAt != 0; inTransition {
+		return
+	}
+	if s.settings["restart_after_crash"] == "off" {
+		w.logf("FAULT %s: a backend is killed, and PostgreSQL exits", h.name)
+		h.terminateServer()
 		return
 	}
 	w.logf("FAULT %s: a backend is killed, and PostgreSQL runs crash recovery", h.name)

@@ -98,6 +98,8 @@ func (h *host) configValues() pgconf.HostValues {
 		OriginalConninfo: h.previousConninfo, OriginalSlot: h.previousSlot(),
 		AwaitingPromotion: h.ramd.assignment.Role() == state.RolePrimary && h.disk.files.Standby,
 		Admission:         nodeplan.WantedAdmission(h.ramd.assignment, h.ramd.observed),
+
+		StandbyExitsAtCrash: true,
 	}
 }
 

@@ -78,7 +78,7 @@ func (w *World) runStorage(h *host) {
 		h.loggedFault = "an I/O error"
 		w.logf("%s: PostgreSQL panics after an I/O error", h.name)
 		w.killBackend(h)
-		if s.crashedAt != w.now {
+		if h.server != nil && s.crashedAt != w.now {
 			h.terminateServer() // it was starting, stopping or being promoted
 		}
 	case d.page == pageFailsReplay && replays && w.chance(3):

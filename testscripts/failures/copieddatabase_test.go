@@ -2,6 +2,7 @@ package failures
 
 import (
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest"
@@ -13,15 +14,31 @@ import (
 func TestCrashedStandbyKeepsACopiedDatabase(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
-	for name, crashed := range map[string][]string{"one standby": {"b"}, "all hosts": {"a", "b", "c"}} {
+	crashHosts := func(_ *testing.T, c *cluster.Cluster, nodes []string) {
+		c.KillTree(nodes...)
+		c.Start(nodes...)
+	}
+	crashProcess := func(t *testing.T, c *cluster.Cluster, nodes []string) {
+		before := c.Postmaster(nodes[0])
+		signalProcess(t, c.FindProcess(nodes[0], "background writer").PID, syscall.SIGKILL)
+		c.Until("the postmaster has exited", func() bool { return c.Postmaster(nodes[0]) != before })
+		c.Barrier(nodes...)
+	}
+	for name, test := range map[string]struct {
+		crashed []string
+		crash   func(*testing.T, *cluster.Cluster, []string)
+	}{
+		"one standby": {[]string{"b"}, crashHosts},
+		"all hosts":   {cluster.ABC, crashHosts},
+		"one process": {[]string{"b"}, crashProcess},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := cluster.NewHealthy(t, cluster.ThreeNodes)
 			copyAndDropTemplate(t, c)
-			c.KillTree(crashed...)
-			c.Start(crashed...)
+			test.crash(t, c, test.crashed)
 			c.CheckHealthy()
-			for _, node := range crashed {
+			for _, node := range test.crashed {
 				shop := c.ConnectTo(node, "shop")
 				var orders int
 				if err := shop.QueryRow(t.Context(), "SELECT count(*) FROM orders").Scan(&orders); err != nil || orders != 1000 {

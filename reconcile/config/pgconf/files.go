@@ -40,6 +40,8 @@ type HostValues struct {
 	// AwaitsLastWAL applies AwaitLastWAL to primary_conninfo. It is set once no ram 0.3 can return, which would report
 	// that option as drift.
 	AwaitsLastWAL bool
+	// StandbyExitsAtCrash turns restart_after_crash off on a standby. Like AwaitsLastWAL, it is set once no ram 0.3 can return.
+	StandbyExitsAtCrash bool
 	// SocketDir is the socket directory that ramd uses. UnusableSocketDirs are the spec's directories in which
 	// PostgreSQL could not create a socket at its last start.
 	SocketDir          string
@@ -98,8 +100,8 @@ include 'ram.conf'
 
 // Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq
 // or of the server, with other addresses, another retry interval or another state of the summarizer, before a new cluster
-// had its roles, before a primary was opened, or before copyCheck or AwaitLastWAL. Such files are not drift, but must be
-// written again.
+// had its roles, before a primary was opened, or before copyCheck, AwaitLastWAL or StandbyExitsAtCrash. Such files are not
+// drift, but must be written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
@@ -111,6 +113,7 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	host.PausesSummarizer = written[SummarizeSetting] == "off"
 	host.AddsCopyCheck = strings.HasPrefix(written[restoreCommandSetting], copyCheckPrefix)
 	host.AwaitsLastWAL = strings.Contains(written["primary_conninfo"], shutdownTimeoutSetting)
+	host.StandbyExitsAtCrash = written[restartAfterCrashSetting] == "off"
 	// The assignment of a new cluster has no system identifier; see peerAuthLines.
 	asNew := a
 	asNew.SystemID = 0
@@ -188,6 +191,11 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 		}
 	}
 	addCopyCheck(settings, a, host)
+	if host.StandbyExitsAtCrash && a.Role() == state.RoleStandby {
+		// After the crash of one process, the server would replay its WAL again without the checks that precede a start
+		// by ram (S11). It could replace a copied database, or follow a primary that lacks some of that WAL.
+		settings[restartAfterCrashSetting] = "off"
+	}
 	if host.SlowRetry && a.Duty.Kind == state.DutyFollow && settings[retrySetting] == fastRetry {
 		settings[retrySetting] = slowRetry
 	}

@@ -222,3 +222,23 @@ func TestAStandbyMakesAShutdownWaitWhateverTheSpecSets(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAStandbyExitsAfterTheCrashOfAProcess(t *testing.T) {
+	const line = "restart_after_crash = 'off'"
+	host := pgconf.HostValues{StandbyExitsAtCrash: true}
+	primary := standbyAssignment()
+	primary.Duty = state.Primary{}.Duty()
+	if conf := pgconf.FilesFor(primary, host).Managed; strings.Contains(conf, line) {
+		t.Errorf("a primary has %s:\n%s", line, conf)
+	}
+	a := standbyAssignment()
+	a.Settings["restart_after_crash"] = "on"
+	if conf := pgconf.FilesFor(a, host).Managed; !strings.Contains(conf, line) {
+		t.Errorf("a standby lacks %s:\n%s", line, conf)
+	}
+	old := pgconf.FilesFor(a, pgconf.HostValues{})
+	drift, _ := pgconf.FindDrift(a, host, old)
+	if outdated := pgconf.Outdated(a, host, old); !outdated || len(drift) > 0 {
+		t.Errorf("the files of ram 0.3 are outdated: %t, with the drift %v; want true and none", outdated, drift)
+	}
+}

@@ -143,7 +143,8 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 		_, inOriginal := host.originalValue(name)
 		ofRamArchive := archivesWAL(a) && strings.HasPrefix(name, "archive_")
 		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || ofRamArchive
-		if name == "recovery_init_sync_method" { // ramd may have chosen the running value for one start
+		if name == "recovery_init_sync_method" || name == restartAfterCrashSetting {
+			// ramd may have chosen the running value for one start, or because the server is a standby.
 			s.Value = a.Settings[name]
 			ofRam = s.Value == ""
 		}

@@ -34,6 +34,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 			{Name: "jit", Value: "on"},
 			{Name: "ram.serial", Value: "7", Configured: true},
 			{Name: "recovery_init_sync_method", Value: "syncfs", Configured: true}, // from ramd's command line
+			{Name: "restart_after_crash", Value: "off", Configured: true},          // no ramd would start it again
 			{Name: "cluster_name", Value: "shop", Configured: true},
 			{Name: "synchronized_standby_slots", Value: "ram_b", Configured: true}, // consumers of logical slots would wait for it forever
 		},

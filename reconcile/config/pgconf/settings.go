@@ -142,6 +142,12 @@ const (
 	AwaitsLastWALFormat = 9
 )
 
+const (
+	restartAfterCrashSetting = "restart_after_crash"
+	// StandbyExitsAtCrashFormat is the first format in which a cluster has HostValues.StandbyExitsAtCrash.
+	StandbyExitsAtCrashFormat = 9
+)
+
 // AwaitLastWAL makes a server that shuts down send all its WAL over a node's own replication connection, because a
 // switchover needs the shutdown checkpoint. major is the version of that server. It must be called after SetSenderTimeout.
 //

@@ -96,6 +96,8 @@ func (env *Environment) FixedConfigPaths(inst *instance.Instance) pgconf.HostVal
 		PeerAuthUsers:  inst.PeerAuthUsers(),
 		ArchiveCommand: wal.ArchiveCommand(env.Executable(), socket, filepath.Join(env.RunDir(), ArchivedMarkers)),
 		RestoreCommand: wal.RestoreCommand(env.Executable(), socket, filepath.Join(env.RunDir(), RestoreSwitch)),
+
+		StandbyExitsAtCrash: env.Record().Format >= pgconf.StandbyExitsAtCrashFormat,
 	}
 }
 
