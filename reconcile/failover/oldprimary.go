@@ -120,7 +120,8 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 	if rec.PrimaryWatermark().Term != 0 && !assigned.KeepsOwnHistory() {
 		return false // the node was promoted, whatever its data directory shows
 	}
-	if !observedWhileDetached(rec, assigned, view) {
+	// A transfer is assigned only to a node that was observed while detached. Its new serial does not undo that.
+	if !observedWhileDetached(rec, assigned, view) && !assigned.FetchesWAL() {
 		return false // the agent may have promoted the server since the observation
 	}
 	// Data.Standby shows only that standby.signal exists. WasPrimary uses the control file, which shows whether the
@@ -139,6 +140,10 @@ func confirmedDead(rec *state.Record, obs state.Observed) bool {
 	report := view.Report
 	if assigned.Term != rec.Term {
 		return false // the node's assignment still belongs to its own term
+	}
+	if assigned.FetchesWAL() {
+		// The node has promised before this transfer, and must do so again before any node is chosen.
+		return view.RunsAsStandby()
 	}
 	if !view.Idle(assigned) {
 		// An action in progress, or one for an earlier assignment, may have started the server since the observation.

@@ -154,6 +154,23 @@ func TestPrimaryWithoutItsStandbyContinuesOnANewTimeline(t *testing.T) {
 	}
 }
 
+// A choice that may lose writes is preceded by a transfer from the archive, even if the recipient is the old primary.
+func TestBranchingPrimaryReplaysTheArchive(t *testing.T) {
+	w := newConverged(t, 1, "a b w(witness); archive")
+	a := w.byName["a"]
+	w.failPower(a)
+	w.startHost(a)
+	w.startHost(w.byName["w"])
+	w.runFor(t, 1000)
+	w.requestFailover(w.quorumLeader(), "failover", "", true)
+	w.runUntil(t, "the transfer begins", func() bool { return w.Record.Assignments["a"].FetchesFromArchive() })
+	w.runUntil(t, "the transfer ends", func() bool { return !w.Record.Assignments["a"].FetchesFromArchive() })
+	if len(w.Record.Failover.Transfers) == 0 {
+		t.Fatalf("the transfer was abandoned\n%s", w.Transcript(30))
+	}
+	w.runUntil(t, "the primary accepts writes", func() bool { return a.server.writable() })
+}
+
 func TestFailoverContinuesIfABranchingPrimaryLosesItsData(t *testing.T) {
 	w := newConverged(t, 1, "a b w(witness); async")
 	a := w.byName["a"]

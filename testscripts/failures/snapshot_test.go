@@ -46,6 +46,13 @@ func awaitHeldPrimary(t *testing.T, c *cluster.Cluster, primary string, reasons 
 	})
 }
 
+// acceptDataLoss begins a failover that may lose writes. A new leader rejects that until the nodes have had time to report.
+func acceptDataLoss(c *cluster.Cluster) {
+	c.Until("a failover begins", func() bool {
+		return c.Ctl("failover", "--accept-data-loss", "--auto-approve", "--detach").Code == 0
+	})
+}
+
 // snapshotPrimary takes a snapshot of a node that is the primary before and afterwards. The node is suspended meanwhile,
 // which on a busy machine can take long enough for a failover.
 func snapshotPrimary(c *cluster.Cluster) (primary string, snapshot cluster.Snapshot) {
@@ -127,6 +134,22 @@ func TestPrimaryReturnsFromSnapshotWithoutItsStandby(t *testing.T) {
 			return len(kept) > 0
 		})
 	})
+}
+
+// The old primary first replays the archive, which could have the commits that the missing standby has confirmed.
+func TestPrimaryWithAnArchiveContinuesWithoutItsStandby(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, withArchive(t, cluster.ThreeNodes))
+	commitRows(c, "a", "acknowledged")
+	c.KillTree(cluster.ABC...)
+	c.Start("a", "b")
+	awaitHeldPrimary(t, c, "a", "cannot be compared with that of c")
+	acceptDataLoss(c)
+	c.AwaitPrimary("a")
+	checkRowsOnPrimary(t, c, "acknowledged")
+	c.Start("c")
+	c.CheckHealthy()
 }
 
 // Only b, which confirms no commits, has the last WAL of the primary. It stays down while the primary returns without it.

@@ -310,7 +310,9 @@ func PromotionNotStarted(rec *state.Record, obs state.Observed, node string) boo
 	permitUnused := view.Report.UsedStartPermit < assigned.Grant.StartPermit
 	runsAsStandby := view.Running() && view.Report.Server.Recovery
 	hasStandbyData := view.Report.Data.Standby && !view.Report.Data.WasPrimary()
-	return view.Freshness(assigned) == state.Current && permitUnused && runsAsStandby && hasStandbyData
+	// A node fetches WAL only after it has promised in a later term, in which its permit is void.
+	isCurrent := view.Freshness(assigned) == state.Current || assigned.FetchesWAL()
+	return isCurrent && permitUnused && runsAsStandby && hasStandbyData
 }
 
 // RestartedInTerm reports whether the latest decision was made in the given term and chose the old
