@@ -93,6 +93,21 @@ func TestCheckRecord(t *testing.T) {
 	}
 }
 
+func TestSpansRecord(t *testing.T) {
+	const begin, length, segment = page + 24, 3*page + 8, page
+	const end = begin + length + 3*24 // each further page has a header
+	wal := walWith(begin, length)
+	for at, want := range map[pg.LSN]bool{begin + 64: true, 2*page + 96: true, end - 8: true, end: false, end + 8: false, 7 * page: false} {
+		if got := pg.SpansRecord(walReader{bytes.NewReader(wal)}, at, segment); got != want {
+			t.Errorf("position %d is inside a record: %t, want %t", at, got, want)
+		}
+	}
+	wal[end-1] ^= 1
+	if pg.SpansRecord(walReader{bytes.NewReader(wal)}, begin+64, segment) {
+		t.Error("a damaged record counts as a valid one")
+	}
+}
+
 func TestWALBeyondDamage(t *testing.T) {
 	const at = page + 96
 	for _, test := range []struct {

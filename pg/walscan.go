@@ -32,6 +32,18 @@ func (s WALScan) EndsAt(at LSN) bool {
 	return at == s.End
 }
 
+// SpansRecord reports whether the position at, which must not be zero, is inside a valid record. It reads the WAL from the
+// beginning of that segment, and returns false if it cannot reach the position.
+func SpansRecord(wal WAL, at LSN, segmentSize Bytes) bool {
+	segment := (at - 1) / LSN(segmentSize) * LSN(segmentSize)
+	first, state := FirstRecord(wal, segment, at)
+	if state != RecordValid {
+		return state == RecordIncomplete // a record from an earlier segment continues beyond the position
+	}
+	before := ScanWAL(wal, first, at, segmentSize)
+	return !before.EndsAt(at) && CheckRecord(wal, before.End, maxLSN) == RecordValid
+}
+
 // The layout of XLogRecord, and the records of the resource manager XLOG. See src/include/catalog/pg_control.h.
 const (
 	recordPreviousOffset = 8

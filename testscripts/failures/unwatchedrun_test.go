@@ -133,3 +133,48 @@ func TestPrimaryRunsWithoutRamForMaintenance(t *testing.T) {
 		checkRowsOnPrimary(t, c, "confirmed")
 	})
 }
+
+// A WAL receiver begins at the start of a segment, and so overwrites the records that the snapshot lacks.
+func TestStandbysStreamFromAPrimaryThatRunsOnASnapshot(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	s := withArchive(t, cluster.ThreeNodes)
+	c := cluster.NewHealthy(t, s)
+	beginSegment(c, "b", "c")
+	c.Exec("a", "CHECKPOINT")
+	snapshot := c.TakeSnapshot("a")
+	c.CheckHealthy()
+	commitRows(c, "a", "acknowledged")
+	c.Exec("a", "CHECKPOINT")
+	awaitReplay(c, "b", "c")
+	c.KillTree("a")
+	snapshot.Restore()
+	removeLockFiles(t, c, "a")
+	startManually(t, c, "a", false)
+	c.Psql("a", "SET synchronous_commit = local; SELECT pg_logical_emit_message(true, 'filler', repeat('x', 2000000))")
+	c.Until("ram has stopped the standbys", func() bool {
+		events := c.Ctl("events", "-n", "1000").Stdout
+		const reason = " is stuck  # a server with other WAL has overwritten"
+		return strings.Contains(events, "node b"+reason) && strings.Contains(events, "node c"+reason)
+	})
+	c.PgCtl("a", "stop", "-w")
+	c.Start("a")
+	// The reason depends on whether a clone was completed before the stop.
+	c.Await("the primary waits for an operator", func(s status.Status) error {
+		text := strings.Join(s.Conditions.Texts(), "\n")
+		if !strings.Contains(text, "--accept-data-loss") || cluster.NodeStatus(s, "a").State != status.NodeStopped {
+			return fmt.Errorf("status shows %q", text)
+		}
+		return nil
+	})
+	acceptDataLoss(c)
+	c.CheckHealthy()
+	for _, node := range []string{"b", "c"} {
+		if got := c.Query(node, "SELECT count(*)::text FROM pg_class WHERE relname = 'acknowledged'")[0]; got != "0" {
+			t.Errorf("node %s counts, although it has a table that the primary lacks", node)
+		}
+		if len(c.KeptData(node)) == 0 {
+			t.Errorf("node %s has not kept the data directory with the lost commits", node)
+		}
+	}
+}

@@ -154,6 +154,18 @@ func (w *WAL) Oldest(ctx context.Context) (pg.LSN, error) {
 	return oldest, wal.err
 }
 
+// Spans reports whether a valid record begins before the given position and ends after it. It returns false if the
+// segment is missing, or is damaged before that record. It returns the errors of Open and WALReader.Scan.
+func (w *WAL) Spans(ctx context.Context, at pg.LSN) (bool, error) {
+	r, err := w.Open(ctx, at-1)
+	if err != nil {
+		return false, err
+	}
+	defer r.Close()
+	wal := &checkedWAL{WAL: r, ctx: ctx}
+	return pg.SpansRecord(wal, at, pg.Bytes(r.segmentSize)), wal.err
+}
+
 // checkedWAL records a failure to read WAL that exists, and fails once ctx is done.
 type checkedWAL struct {
 	pg.WAL

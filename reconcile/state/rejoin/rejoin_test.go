@@ -271,6 +271,24 @@ func TestShutDownProvesOnlyWALFromThePrimary(t *testing.T) {
 	}
 }
 
+func TestBeforeStartRefutesOverwrittenWAL(t *testing.T) {
+	insideRecord := func(at pg.LSN) bool { return at%2 == 1 }
+	for name, test := range map[string]struct {
+		end, minRecoveryEnd pg.LSN
+		want                rejoin.Custody
+	}{
+		"both positions are between records":    {4, 6, rejoin.Received},
+		"the proven position is in a record":    {5, 4, rejoin.Refuted},
+		"the control file's is in a record":     {4, 7, rejoin.Refuted},
+		"that of a rewind, which replay passed": {4, 3, rejoin.Received},
+		"that of a rewind, before consistency":  {0, 3, rejoin.Received},
+	} {
+		if got := (rejoin.Proof{End: test.end}).BeforeStart(test.minRecoveryEnd, insideRecord); got.Custody != test.want {
+			t.Errorf("%s: the custody is %q, want %q", name, got.Custody, test.want)
+		}
+	}
+}
+
 func TestUnwatchedRun(t *testing.T) {
 	written := rejoin.Proof{Custody: rejoin.Written, Watched: 1, Running: 2}
 	broken := written.Break()

@@ -142,7 +142,7 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 	}
 	// A directory with a backup label is new or rewound, and has been checked for that.
 	if a.Role() == state.RoleStandby && !m.latest.Observation().Data.BackupLabel {
-		if err := m.data.CheckAfterCrash(ctx, inst); err != nil {
+		if err := m.data.CheckBeforeStart(ctx, inst); err != nil {
 			return err
 		}
 	}

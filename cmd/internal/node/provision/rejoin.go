@@ -62,19 +62,55 @@ func (pr *Provisioner) Rejoin(
 	return pr.Prover.setDurably(inst, stored)
 }
 
-// CheckAfterCrash must precede the start of a standby. The error matches agent.ErrImpossible if the standby has crashed, and
-// its recovery would replace a database with a copy of a template that has changed since (S11).
-func (pr *Provisioner) CheckAfterCrash(ctx context.Context, inst *instance.Instance) error {
+// CheckBeforeStart must precede the start of a standby. The error matches agent.ErrImpossible if its recovery would yield
+// other data than the cluster's (S11).
+func (pr *Provisioner) CheckBeforeStart(ctx context.Context, inst *instance.Instance) error {
+	if err := pr.checkReplayedWAL(ctx, inst); err != nil {
+		return err
+	}
+	return pr.checkAfterCrash(ctx, inst)
+}
+
+// checkReplayedWAL applies rejoin.Proof.BeforeStart.
+func (pr *Provisioner) checkReplayedWAL(ctx context.Context, inst *instance.Instance) error {
+	before := pr.Prover.current.Proof
+	if !pr.Prover.current.describes(pr.latest.Observation().Data) {
+		return nil
+	}
+	control, err := inst.Data.Control.Read(ctx)
+	if err != nil {
+		return err
+	}
+	after := before.BeforeStart(control.MinRecoveryEnd, func(at pg.LSN) bool {
+		// PostgreSQL receives unreadable WAL again, or reports why it cannot start.
+		inside, err := inst.Data.WAL.Spans(ctx, at)
+		return inside && err == nil
+	})
+	if after == before {
+		return ctx.Err()
+	}
+	return pr.refute(inst, after)
+}
+
+// refute stores a refuted proof, and returns its reason as an agent.ErrImpossible.
+//
+// A refuted node still reports the end of its WAL. After a power failure of all hosts, the primary needs that position
+// before it starts, and the clone needs the primary.
+func (pr *Provisioner) refute(inst *instance.Instance, refuted rejoin.Proof) error {
+	stored := pr.Prover.current
+	stored.Proof = refuted
+	if err := pr.Prover.setDurably(inst, stored); err != nil {
+		return err
+	}
+	return agent.Mark(agent.ErrImpossible, errors.New(refuted.Refutation))
+}
+
+// checkAfterCrash refutes the proof if the standby has crashed, and its recovery would replace a database with a copy of
+// a template that has changed since.
+func (pr *Provisioner) checkAfterCrash(ctx context.Context, inst *instance.Instance) error {
 	err := standby.CheckAfterCrash(ctx, inst.Data, wal.CheckCopies)
 	if errors.Is(err, wal.ErrOutdatedCopy) {
-		// A refuted node still reports the end of its WAL. After a power failure of all hosts, the primary needs that
-		// position before it starts, and the clone needs the primary.
-		stored := pr.Prover.current
-		stored.Proof = stored.Proof.Refute("shortly before it crashed, " + err.Error())
-		if err := pr.Prover.setDurably(inst, stored); err != nil {
-			return err
-		}
-		return agent.Mark(agent.ErrImpossible, errors.New(stored.Proof.Refutation))
+		return pr.refute(inst, pr.Prover.current.Proof.Refute("shortly before it crashed, "+err.Error()))
 	}
 	if err != nil && ctx.Err() == nil {
 		// PostgreSQL receives damaged WAL again, or reports why it cannot start.
