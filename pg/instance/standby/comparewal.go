@@ -228,6 +228,9 @@ func (d dir) follow(ctx context.Context, o RewindOptions) error {
 	if err := d.removeForeignWAL(source.history, math.MaxUint64, int64(control.SegmentSize)); err != nil {
 		return err
 	}
+	if err := d.skipIncompleteRecord(ctx, source, control.SegmentSize); err != nil {
+		return err
+	}
 	files, err := d.Conf.Read()
 	if err != nil {
 		return err
