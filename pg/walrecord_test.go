@@ -102,9 +102,14 @@ func TestSpansRecord(t *testing.T) {
 			t.Errorf("position %d is inside a record: %t, want %t", at, got, want)
 		}
 	}
-	wal[end-1] ^= 1
-	if pg.SpansRecord(walReader{bytes.NewReader(wal)}, begin+64, segment) {
-		t.Error("a damaged record counts as a valid one")
+	clear(wal[3*page:])
+	if !pg.SpansRecord(walReader{bytes.NewReader(wal)}, begin+64, segment) {
+		t.Error("the position is not inside the record once the end of that record is missing")
+	}
+	wal = walWith(begin, 48)
+	wal[begin+2] = 1
+	if pg.SpansRecord(walReader{bytes.NewReader(wal)}, begin+48, segment) {
+		t.Error("the position is inside a record whose length is damaged")
 	}
 }
 

@@ -32,7 +32,7 @@ func (s WALScan) EndsAt(at LSN) bool {
 	return at == s.End
 }
 
-// SpansRecord reports whether the position at, which must not be zero, is inside a valid record. It reads the WAL from the
+// SpansRecord reports whether the position at, which must not be zero, is inside a record. It reads the WAL from the
 // beginning of that segment, and returns false if it cannot reach the position.
 func SpansRecord(wal WAL, at LSN, segmentSize Bytes) bool {
 	segment := (at - 1) / LSN(segmentSize) * LSN(segmentSize)
@@ -41,7 +41,17 @@ func SpansRecord(wal WAL, at LSN, segmentSize Bytes) bool {
 		return state == RecordIncomplete // a record from an earlier segment continues beyond the position
 	}
 	before := ScanWAL(wal, first, at, segmentSize)
-	return !before.EndsAt(at) && CheckRecord(wal, before.End, maxLSN) == RecordValid
+	if before.EndsAt(at) {
+		return false
+	}
+	state, end := newRecordReader(wal, before.End).next(before.End, maxLSN)
+	if state != RecordValid {
+		// The record may be incomplete. Its length could also be damaged, unless the header of a later page confirms it.
+		secondPage := (before.End/walPage + 1) * walPage
+		return end > secondPage && end > at
+	}
+	// The second scan also checks that the record points to its predecessor.
+	return ScanWAL(wal, first, alignLSN(end, recordAlignment), segmentSize).End > at
 }
 
 // The layout of XLogRecord, and the records of the resource manager XLOG. See src/include/catalog/pg_control.h.

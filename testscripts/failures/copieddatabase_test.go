@@ -2,6 +2,7 @@ package failures
 
 import (
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -52,6 +53,21 @@ func TestCrashedStandbyKeepsACopiedDatabase(t *testing.T) {
 			}
 		})
 	}
+}
+
+// No node remains from which the standbys could be cloned, so an operator can give up that database for the others.
+func TestOperatorCanUseAStandbyThatLacksACopiedDatabase(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes)
+	commitRows(c, "a", "acknowledged")
+	copyAndDropTemplate(t, c)
+	c.KillTree(cluster.ABC...)
+	c.Start("b", "c")
+	c.Until("node b awaits a repair", func() bool { return strings.Contains(c.Ctl("events").Stdout, "node b is stuck") })
+	acceptDataLoss(c, "--to", "b", "--old-primary-stopped")
+	c.AwaitPrimary("b")
+	checkRowsOnPrimary(t, c, "acknowledged")
 }
 
 // copyAndDropTemplate creates the database shop, with 1000 orders, from a template that it then drops. The standbys replay

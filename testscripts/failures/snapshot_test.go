@@ -47,10 +47,9 @@ func awaitHeldPrimary(t *testing.T, c *cluster.Cluster, primary string, reasons 
 }
 
 // acceptDataLoss begins a failover that may lose writes. A new leader rejects that until the nodes have had time to report.
-func acceptDataLoss(c *cluster.Cluster) {
-	c.Until("a failover begins", func() bool {
-		return c.Ctl("failover", "--accept-data-loss", "--auto-approve", "--detach").Code == 0
-	})
+func acceptDataLoss(c *cluster.Cluster, flags ...string) {
+	args := append([]string{"failover", "--accept-data-loss", "--auto-approve", "--detach"}, flags...)
+	c.Until("a failover begins", func() bool { return c.Ctl(args...).Code == 0 })
 }
 
 // snapshotPrimary takes a snapshot of a node that is the primary before and afterwards. The node is suspended meanwhile,

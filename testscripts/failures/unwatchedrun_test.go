@@ -168,6 +168,7 @@ func TestStandbysStreamFromAPrimaryThatRunsOnASnapshot(t *testing.T) {
 		return nil
 	})
 	acceptDataLoss(c)
+	c.ResetExpectedRows()
 	c.CheckHealthy()
 	for _, node := range []string{"b", "c"} {
 		if got := c.Query(node, "SELECT count(*)::text FROM pg_class WHERE relname = 'acknowledged'")[0]; got != "0" {

@@ -154,7 +154,7 @@ func (w *WAL) Oldest(ctx context.Context) (pg.LSN, error) {
 	return oldest, wal.err
 }
 
-// Spans reports whether a valid record begins before the given position and ends after it. It returns false if the
+// Spans reports whether a record begins before the given position and ends after it. It returns false if the
 // segment is missing, or is damaged before that record. It returns the errors of Open and WALReader.Scan.
 func (w *WAL) Spans(ctx context.Context, at pg.LSN) (bool, error) {
 	r, err := w.Open(ctx, at-1)

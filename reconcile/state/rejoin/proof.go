@@ -163,21 +163,21 @@ func (p Proof) Started(start int64) Proof {
 	return p
 }
 
-// BeforeStart returns the proof of a stopped standby that ram is about to start. minRecoveryEnd is as in Host, and
-// insideRecord is pg.SpansRecord for the directory's WAL.
+// IsOverwritten reports whether a stopped standby has other WAL than it has replayed, and so must not be started.
+// minRecoveryEnd is as in Host, and insideRecord is pg.SpansRecord for the directory's WAL.
 //
 // A standby connects to its primary's address by itself, and its WAL receiver begins at the start of a segment. If that
 // primary was rolled back and then started without ram, the receiver overwrites records that the standby has replayed. A
 // start would replay the new records on top of the effects of the old ones.
-func (p Proof) BeforeStart(minRecoveryEnd pg.LSN, insideRecord func(pg.LSN) bool) Proof {
+func (p Proof) IsOverwritten(minRecoveryEnd pg.LSN, insideRecord func(pg.LSN) bool) bool {
 	if p.End == 0 {
-		return p // the server has not been consistent yet, so its minimum recovery point can be any position
+		return false // the server has not been consistent yet, so its minimum recovery point can be any position
+	}
+	if insideRecord(p.End) {
+		return true
 	}
 	// The stored position can lag behind the control file.
-	if insideRecord(p.End) || minRecoveryEnd > p.End && insideRecord(minRecoveryEnd) {
-		return p.Refute("a server with other WAL has overwritten the WAL that it had replayed")
-	}
-	return p
+	return minRecoveryEnd > p.End && insideRecord(minRecoveryEnd)
 }
 
 // withStart breaks custody if another program has started a server since the last observation.

@@ -271,20 +271,20 @@ func TestShutDownProvesOnlyWALFromThePrimary(t *testing.T) {
 	}
 }
 
-func TestBeforeStartRefutesOverwrittenWAL(t *testing.T) {
+func TestIsOverwritten(t *testing.T) {
 	insideRecord := func(at pg.LSN) bool { return at%2 == 1 }
 	for name, test := range map[string]struct {
 		end, minRecoveryEnd pg.LSN
-		want                rejoin.Custody
+		want                bool
 	}{
-		"both positions are between records":    {4, 6, rejoin.Received},
-		"the proven position is in a record":    {5, 4, rejoin.Refuted},
-		"the control file's is in a record":     {4, 7, rejoin.Refuted},
-		"that of a rewind, which replay passed": {4, 3, rejoin.Received},
-		"that of a rewind, before consistency":  {0, 3, rejoin.Received},
+		"both positions are between records":    {4, 6, false},
+		"the proven position is in a record":    {5, 4, true},
+		"the control file's is in a record":     {4, 7, true},
+		"that of a rewind, which replay passed": {4, 3, false},
+		"that of a rewind, before consistency":  {0, 3, false},
 	} {
-		if got := (rejoin.Proof{End: test.end}).BeforeStart(test.minRecoveryEnd, insideRecord); got.Custody != test.want {
-			t.Errorf("%s: the custody is %q, want %q", name, got.Custody, test.want)
+		if got := (rejoin.Proof{End: test.end}).IsOverwritten(test.minRecoveryEnd, insideRecord); got != test.want {
+			t.Errorf("%s: got %t, want %t", name, got, test.want)
 		}
 	}
 }

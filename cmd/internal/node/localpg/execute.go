@@ -140,9 +140,12 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 			return fmt.Errorf("remove the slots of unfinished table copies: %w", err)
 		}
 	}
+	data := m.latest.Observation().Data
+	awaitsPromotion := a.Grant.PromoteLSN != 0 && data.Standby && !data.WasPrimary()
+	startsAsStandby := a.Role() == state.RoleStandby || awaitsPromotion
 	// A directory with a backup label is new or rewound, and has been checked for that.
-	if a.Role() == state.RoleStandby && !m.latest.Observation().Data.BackupLabel {
-		if err := m.data.CheckBeforeStart(ctx, inst); err != nil {
+	if startsAsStandby && !data.BackupLabel {
+		if err := m.data.CheckBeforeStart(ctx, inst, a); err != nil {
 			return err
 		}
 	}

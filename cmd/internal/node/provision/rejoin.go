@@ -64,16 +64,20 @@ func (pr *Provisioner) Rejoin(
 
 // CheckBeforeStart must precede the start of a standby. The error matches agent.ErrImpossible if its recovery would yield
 // other data than the cluster's (S11).
-func (pr *Provisioner) CheckBeforeStart(ctx context.Context, inst *instance.Instance) error {
+func (pr *Provisioner) CheckBeforeStart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	if refutation := pr.Prover.current.Proof.Refutation; refutation != "" && a.KeepsOwnHistory() {
+		// An operator has accepted data loss in order to use this data. There is no other from which to clone.
+		pr.env.Log.Warn().Str("reason", refutation).Msg("starting on data that may be damaged; check it after the failover")
+		return nil
+	}
 	if err := pr.checkReplayedWAL(ctx, inst); err != nil {
 		return err
 	}
 	return pr.checkAfterCrash(ctx, inst)
 }
 
-// checkReplayedWAL applies rejoin.Proof.BeforeStart.
+// checkReplayedWAL refutes the proof if rejoin.Proof.IsOverwritten.
 func (pr *Provisioner) checkReplayedWAL(ctx context.Context, inst *instance.Instance) error {
-	before := pr.Prover.current.Proof
 	if !pr.Prover.current.describes(pr.latest.Observation().Data) {
 		return nil
 	}
@@ -81,28 +85,28 @@ func (pr *Provisioner) checkReplayedWAL(ctx context.Context, inst *instance.Inst
 	if err != nil {
 		return err
 	}
-	after := before.BeforeStart(control.MinRecoveryEnd, func(at pg.LSN) bool {
+	overwritten := pr.Prover.current.Proof.IsOverwritten(control.MinRecoveryEnd, func(at pg.LSN) bool {
 		// PostgreSQL receives unreadable WAL again, or reports why it cannot start.
 		inside, err := inst.Data.WAL.Spans(ctx, at)
 		return inside && err == nil
 	})
-	if after == before {
-		return ctx.Err()
+	if overwritten {
+		return pr.refute(inst, "a server with other WAL has overwritten the WAL that it had replayed")
 	}
-	return pr.refute(inst, after)
+	return ctx.Err()
 }
 
-// refute stores a refuted proof, and returns its reason as an agent.ErrImpossible.
+// refute stores the refutation of the proof, and returns its reason as an agent.ErrImpossible.
 //
 // A refuted node still reports the end of its WAL. After a power failure of all hosts, the primary needs that position
 // before it starts, and the clone needs the primary.
-func (pr *Provisioner) refute(inst *instance.Instance, refuted rejoin.Proof) error {
+func (pr *Provisioner) refute(inst *instance.Instance, reason string) error {
 	stored := pr.Prover.current
-	stored.Proof = refuted
+	stored.Proof = stored.Proof.Refute(reason)
 	if err := pr.Prover.setDurably(inst, stored); err != nil {
 		return err
 	}
-	return agent.Mark(agent.ErrImpossible, errors.New(refuted.Refutation))
+	return agent.Mark(agent.ErrImpossible, errors.New(reason))
 }
 
 // checkAfterCrash refutes the proof if the standby has crashed, and its recovery would replace a database with a copy of
@@ -110,7 +114,7 @@ func (pr *Provisioner) refute(inst *instance.Instance, refuted rejoin.Proof) err
 func (pr *Provisioner) checkAfterCrash(ctx context.Context, inst *instance.Instance) error {
 	err := standby.CheckAfterCrash(ctx, inst.Data, wal.CheckCopies)
 	if errors.Is(err, wal.ErrOutdatedCopy) {
-		return pr.refute(inst, pr.Prover.current.Proof.Refute("shortly before it crashed, "+err.Error()))
+		return pr.refute(inst, "shortly before it crashed, "+err.Error())
 	}
 	if err != nil && ctx.Err() == nil {
 		// PostgreSQL receives damaged WAL again, or reports why it cannot start.
