@@ -27,7 +27,7 @@ func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	// The host values are descriptions for the operator, in place of paths that are not known here.
 	entries, err := pg.ParseConf(FilesFor(a, HostValues{
 		Certificate: ownCertificate, ArchiveCommand: "ramd",
-		RestoreCommand: "ramd", RestrictsPlugins: true,
+		RestoreCommand: "ramd", RestrictsPlugins: true, StandbyExitsAtCrash: true,
 	}).Managed)
 	if err != nil {
 		panic("pgconf: cannot parse the output of RenderConf: " + err.Error())
