@@ -202,6 +202,17 @@ func TestDSNUsesTheEndpoint(t *testing.T) {
 	}
 }
 
+// An endpoint without a pooler leads only to the primary, so it is no remedy here.
+func TestDSNOfAStandbyForNodePostgresDoesNotAskForAnEndpoint(t *testing.T) {
+	f, s := newCluster(t), ctltest.Spec()
+	s.Endpoint = &spec.Endpoint{Address: "10.0.0.10"}
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "dsn", "--driver", "node-postgres", "--read-only")
+	if !strings.Contains(got.Stderr, "cannot find a standby: add --pooled") {
+		t.Errorf("got %+v, want an error that recommends a pooler", got)
+	}
+}
+
 // See findings/knex-timeout-loses-later-writes.sh.
 func TestDSNWarnsOfTheQueryTimeoutOfNodePostgres(t *testing.T) {
 	f, s := newCluster(t), ctltest.Spec()

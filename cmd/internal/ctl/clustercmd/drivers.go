@@ -227,6 +227,10 @@ func isIPAddress(host string) bool {
 // forNodePostgres returns a URI with one host, because node-postgres accepts no more.
 func forNodePostgres(e destination) (s connectionString, err error) {
 	if len(e.hosts) > 1 {
+		if e.pool == "" && e.readOnly {
+			return s, errors.New("node-postgres accepts only one host, so it cannot find a standby: add --pooled to " +
+				"connect through a pooler, or use the host and the read port of your load balancer")
+		}
 		if e.pool == "" {
 			return s, errors.New("node-postgres accepts only one host, so it cannot find the primary: give the spec " +
 				"an endpoint block with a name or one address, or add --pooled to connect through a pooler")
