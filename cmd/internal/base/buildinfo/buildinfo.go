@@ -12,7 +12,7 @@ const devSuffix = "-dev"
 // Build metadata. Commit and Date are empty if unknown.
 var (
 	// Version is that of a release, or that of the next release with devSuffix. The Makefile reads it from this line.
-	Version = "v0.4.0-dev"
+	Version = "v0.4.0"
 
 	// Commit is the abbreviated Git commit, with "-dirty" appended if the tree had uncommitted changes.
 	Commit string
