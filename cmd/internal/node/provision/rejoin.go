@@ -65,25 +65,40 @@ func (pr *Provisioner) Rejoin(
 // CheckBeforeStart must precede the start of a standby. The error matches agent.ErrImpossible if its recovery would yield
 // other data than the cluster's (S11).
 func (pr *Provisioner) CheckBeforeStart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if refutation := pr.Prover.current.Proof.Refutation; refutation != "" && a.KeepsOwnHistory() {
-		// An operator has accepted data loss in order to use this data. There is no other from which to clone.
-		pr.env.Log.Warn().Str("reason", refutation).Msg("starting on data that may be damaged; check it after the failover")
+	stored := pr.Prover.current
+	if stored.Proof.Refutation != "" && a.KeepsOwnHistory() {
+		// The leader chooses a node that it knows to be refuted only if an operator has accepted data loss.
+		pr.env.Log.Warn().Str("reason", stored.Proof.Refutation).
+			Msg("starting on data that may be damaged; check it after the failover")
 		return nil
 	}
-	if err := pr.checkReplayedWAL(ctx, inst); err != nil {
+	reason, err := pr.findOverwrittenWAL(ctx, inst)
+	if reason == "" && err == nil {
+		reason, err = pr.findOutdatedCopy(ctx, inst)
+	}
+	if reason == "" {
 		return err
 	}
-	return pr.checkAfterCrash(ctx, inst)
+	// A node that is already chosen does not report its proof, so a refutation would pass for an operator's consent.
+	if a.Role() == state.RoleStandby && !a.KeepsOwnHistory() {
+		// A refuted node still reports the end of its WAL. After a power failure of all hosts, the primary needs that
+		// position before it starts, and the clone needs the primary.
+		stored.Proof = stored.Proof.Refute(reason)
+		if err := pr.Prover.setDurably(inst, stored); err != nil {
+			return err
+		}
+	}
+	return agent.Mark(agent.ErrImpossible, errors.New(reason))
 }
 
-// checkReplayedWAL refutes the proof if rejoin.Proof.IsOverwritten.
-func (pr *Provisioner) checkReplayedWAL(ctx context.Context, inst *instance.Instance) error {
+// findOverwrittenWAL returns a reason for an operator if rejoin.Proof.IsOverwritten, and otherwise an empty string.
+func (pr *Provisioner) findOverwrittenWAL(ctx context.Context, inst *instance.Instance) (reason string, err error) {
 	if !pr.Prover.current.describes(pr.latest.Observation().Data) {
-		return nil
+		return "", nil
 	}
 	control, err := inst.Data.Control.Read(ctx)
 	if err != nil {
-		return err
+		return "", err
 	}
 	overwritten := pr.Prover.current.Proof.IsOverwritten(control.MinRecoveryEnd, func(at pg.LSN) bool {
 		// PostgreSQL receives unreadable WAL again, or reports why it cannot start.
@@ -91,37 +106,24 @@ func (pr *Provisioner) checkReplayedWAL(ctx context.Context, inst *instance.Inst
 		return inside && err == nil
 	})
 	if overwritten {
-		return pr.refute(inst, "a server with other WAL has overwritten the WAL that it had replayed")
+		return "a server with other WAL has overwritten the WAL that it had replayed", nil
 	}
-	return ctx.Err()
+	return "", ctx.Err()
 }
 
-// refute stores the refutation of the proof, and returns its reason as an agent.ErrImpossible.
-//
-// A refuted node still reports the end of its WAL. After a power failure of all hosts, the primary needs that position
-// before it starts, and the clone needs the primary.
-func (pr *Provisioner) refute(inst *instance.Instance, reason string) error {
-	stored := pr.Prover.current
-	stored.Proof = stored.Proof.Refute(reason)
-	if err := pr.Prover.setDurably(inst, stored); err != nil {
-		return err
-	}
-	return agent.Mark(agent.ErrImpossible, errors.New(reason))
-}
-
-// checkAfterCrash refutes the proof if the standby has crashed, and its recovery would replace a database with a copy of
-// a template that has changed since.
-func (pr *Provisioner) checkAfterCrash(ctx context.Context, inst *instance.Instance) error {
-	err := standby.CheckAfterCrash(ctx, inst.Data, wal.CheckCopies)
+// findOutdatedCopy returns a reason for an operator if the standby has crashed, and its recovery would replace a database
+// with a copy of a template that has changed since. Otherwise it returns an empty string.
+func (pr *Provisioner) findOutdatedCopy(ctx context.Context, inst *instance.Instance) (reason string, err error) {
+	err = standby.CheckAfterCrash(ctx, inst.Data, wal.CheckCopies)
 	if errors.Is(err, wal.ErrOutdatedCopy) {
-		return pr.refute(inst, "shortly before it crashed, "+err.Error())
+		return "shortly before it crashed, " + err.Error(), nil
 	}
 	if err != nil && ctx.Err() == nil {
 		// PostgreSQL receives damaged WAL again, or reports why it cannot start.
 		pr.env.Log.Warn().Err(err).Msg("could not check the WAL for copied databases; if one was copied as files just before " +
 			"this standby crashed, run ramctrl nodes reinit")
 	}
-	return ctx.Err()
+	return "", ctx.Err()
 }
 
 // detectEarlyDivergence breaks the custody of a former primary whose WAL may differ from the new primary's before their
