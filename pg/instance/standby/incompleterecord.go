@@ -23,7 +23,7 @@ func (d dir) skipIncompleteRecord(ctx context.Context, source rewindSource, segm
 	}
 	defer wal.Close()
 	if leftAt, isAncestor := source.history.Switchpoint(wal.History().Timeline); !isAncestor || leftAt != switchpoint {
-		return nil // the standby has begun the source's timeline, or must follow another one first
+		return nil // the standby has begun the source's timeline, or is more than one timeline behind
 	}
 	size := pg.LSN(segmentSize)
 	begin := switchpoint / size * size

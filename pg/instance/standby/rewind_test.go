@@ -221,6 +221,32 @@ func TestStandbyThatEndsBeforeTheForkFollows(t *testing.T) {
 	wantFollows(t, c, b, 3)
 }
 
+// Both standbys have whole segments of a record whose end the primary has not sent.
+func TestStandbyFollowsDespiteALargeIncompleteRecord(t *testing.T) {
+	a, b := pgtest.Pair(t)
+	c := a.StartStandby(t, "c")
+	b.MustStop(t)
+	c.MustStop(t)
+	size := int64(pgtest.Inspect(t, a).SegmentSize)
+	first := uint64(pgtest.Probe(t, a).LSN) / uint64(size)
+	a.SQL(t, fmt.Sprintf("SELECT pg_logical_emit_message(false, 'filler', repeat('x', %d))::text", 3*size))
+	a.SQL(t, "CHECKPOINT") // flushes the record; the slots retain it
+	pgtest.Crash(t, a)
+	for _, n := range []*pgtest.Node{b, c} {
+		for number := first; number <= first+1; number++ {
+			name := filepath.Join("pg_wal", pg.SegmentName(1, number, size))
+			segment, err := os.ReadFile(filepath.Join(a.DataDir(), name))
+			if err := errors.Join(err, n.Data.User.WriteFile(filepath.Join(n.DataDir(), name), segment)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	b.MustStart(t)
+	failOver(t, a, b, func() {})
+	followUnchanged(t, c, b)
+	wantFollows(t, c, b, pgtest.Inspect(t, c).Generation)
+}
+
 // The recovery before pg_rewind would write a checkpoint before the switchpoint, where the other servers have different
 // WAL. pg_rewind would not detect that difference.
 func TestPrimaryFromASnapshotBeforeTheForkIsNotRewound(t *testing.T) {
