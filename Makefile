@@ -31,15 +31,15 @@ STEPS  =
 
 PREFIX = /usr/local
 
-# Variables of make compare.
-ROWS         = .
+# Variables of make compare; see testscripts/compare/README.md.
+ROWS         =
 CONTENDERS   = .
 RUNS         = 3
 SCALE        = 10
-BACKUP_SCALE = 70
+BACKUP_SCALE = 50
 BUSY_SCALE   = 40
 EARLIER      =
-DURATION     = 10s
+DURATION     = 3s
 LASTING      = 1m
 OUT          = examples/images
 

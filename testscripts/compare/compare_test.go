@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -15,13 +16,13 @@ import (
 )
 
 var (
-	update  = flag.Bool("update", false, "rewrite the tables and charts in examples/images")
+	update  = flag.Bool("update", false, "rewrite the tables and charts in examples/images and BENCHMARKS.md")
 	options Options
 )
 
 func TestMain(m *testing.M) {
 	flag.StringVar(&options.Dir, "out", "", "measure, and write the results to this directory")
-	flag.StringVar(&options.Rows, "rows", ".", "regular expression for the rows to measure")
+	flag.StringVar(&options.Rows, "rows", "", "regular expression for the rows to measure; by default, those of the summary")
 	flag.StringVar(&options.Contenders, "contenders", ".", "regular expression for the contenders to measure")
 	flag.IntVar(&options.Runs, "runs", 1, "number of runs")
 	flag.IntVar(&options.Scale, "scale", 1, "pgbench's scale factor for clusters")
@@ -66,6 +67,100 @@ func TestPublishedReportIsCurrent(t *testing.T) {
 	}
 }
 
+// BENCHMARKS.md has the summary of one run, and the README cites its first line.
+func TestFrontPagesHaveTheSummary(t *testing.T) {
+	published, err := readResults("../../examples/images")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var begun time.Time
+	for _, m := range summary {
+		for _, c := range []*contender{m.ram, m.peer} {
+			r := published.find(m.row, c.name)
+			if r == nil {
+				t.Fatalf("%s has no result for %s; run make compare", c.name, m.row)
+			}
+			if !begun.IsZero() && !r.Begun.Equal(begun) {
+				t.Fatalf("%s of %s is from another run; run make compare without ROWS and CONTENDERS", m.row, c.name)
+			}
+			begun = r.Begun
+		}
+	}
+
+	const benchmarks = "../../BENCHMARKS.md"
+	page, err := os.ReadFile(benchmarks)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := regexp.MustCompile(`(?m)(^\|.*\n)+`).ReplaceAllLiteral(page, []byte(published.summaryTable()+"\n"))
+	if *update {
+		page = want
+		if err := os.WriteFile(benchmarks, page, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !strings.Contains(string(page), published.summaryTable()) {
+		t.Errorf("BENCHMARKS.md does not match %s; run make golden (-want +got):\n%s", resultsFile, cmp.Diff(want, page))
+	}
+
+	readme, err := os.ReadFile("../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, outage := summary[0].definition()
+	for _, c := range []*contender{summary[0].ram, summary[0].peer} {
+		cell := "| " + outage.summarize([]float64{median(published.values(r, c, outage))})
+		if !strings.Contains(string(readme), cell) {
+			t.Errorf("the README's comparison lacks the cell %q for %s", cell, c.label)
+		}
+	}
+}
+
+func TestSummaryHasTheLossesInBold(t *testing.T) {
+	var all results
+	all.add(result{Row: "host-load", Contender: "ram"}, sample{outageMetric: 1.5})
+	all.add(result{Row: "host-load", Contender: "patroni-default"}, sample{outageMetric: 30})
+	all.add(result{Row: "host-load", Contender: "patroni-fastest"}, sample{outageMetric: 1.4})
+	all.add(result{Row: throughputRow, Contender: "ram"}, sample{throughputMetric: 900})
+	all.add(result{Row: throughputRow, Contender: "postgres"}, sample{throughputMetric: 1000})
+	all.add(result{Row: "idle-cpu", Contender: "ram"}, sample{idleMetric: 9})
+	const want = `| Measurement | ram | Peer | The peer is |
+|---|---|---|---|
+| Pause of writes, primary's host lost | 1.50 s | 30 s | Patroni |
+| Pause of writes, primary's host lost | **1.50 s** | 1.40 s | Patroni, fastest timing |
+| Commit throughput | **900 tps** | 1000 tps | PostgreSQL alone |`
+	if diff := cmp.Diff(want, all.summaryTable()); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestDefaultScheduleHasOnlyTheSummary(t *testing.T) {
+	turns, err := schedule(Options{
+		Contenders: "patroni-(default|fastest)", Runs: 1, Scale: 1, BackupScale: 1, BusyScale: 1,
+		Duration: time.Second, Lasting: time.Minute,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"1 patroni-default host-load switchover-load idle-cpu", "1 patroni-fastest host-load"}
+	if diff := cmp.Diff(want, describeTurns(turns)); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+// describeTurns returns the run, the contender and the rows of each turn.
+func describeTurns(turns []turn) []string {
+	var lines []string
+	for _, next := range turns {
+		line := fmt.Sprint(next.run, " ", next.contender.name)
+		for _, r := range next.rows {
+			line += " " + r.name
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
 func TestScheduleAlternatesTheSelectedContenders(t *testing.T) {
 	o := Options{
 		Rows: "^host|backup-full", Contenders: "ram|fastest", Runs: 2, Scale: 1, BackupScale: 1, BusyScale: 1,
@@ -75,19 +170,11 @@ func TestScheduleAlternatesTheSelectedContenders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got []string
-	for _, next := range turns {
-		line := fmt.Sprint(next.run, " ", next.contender.name)
-		for _, r := range next.rows {
-			line += " " + r.name
-		}
-		got = append(got, line)
-	}
 	want := []string{
 		"1 ram host-idle host-load", "1 patroni-fastest host-idle host-load",
 		"1 ram-backup backup-full backup-full", "2 patroni-fastest host-idle host-load", "2 ram host-idle host-load",
 	}
-	if diff := cmp.Diff(want, got); diff != "" {
+	if diff := cmp.Diff(want, describeTurns(turns)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 

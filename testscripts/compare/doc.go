@@ -9,6 +9,6 @@
 // replaces only the samples of its own row and contender.
 //
 // To add a measurement, add a row to sections in rows.go. To add a variant of a product, such as another topology,
-// declare a contender there and list it in a section. "make golden" regenerates the tables and charts without
-// measuring.
+// declare a contender there and list it in a section. summary.go selects the figures of BENCHMARKS.md. "make golden"
+// regenerates that table, and the other tables and charts, without measuring.
 package compare

@@ -48,8 +48,8 @@ const settlingTime = 20 * time.Second
 
 var idleSection = section{
 	title: "Idle CPU time",
-	method: "The CPU time of all processes on the three hosts, including PostgreSQL, is measured for `LASTING` without " +
-		"clients, and divided by three.",
+	method: "The CPU time of all processes on the three hosts, including PostgreSQL, is measured for 30 s, and " +
+		"divided by three. That begins 70 s after the last write.",
 	// keepalived starts curl every second, so the comparison needs Patroni without an address too.
 	contenders: slices.Concat([]*contender{ram, earlierRam, patroniDefault}, endpointContenders),
 	metrics:    []metric{{name: idleMetric, title: "CPU time of an idle host", unit: "ms/s"}},
@@ -247,9 +247,10 @@ func (d *deployment) measureIdle() sample {
 	// Autovacuum and ram's test commits continue for a minute after the last write.
 	time.Sleep(70 * time.Second)
 	before := d.cpuTime()
-	time.Sleep(d.options.Lasting)
+	const sampled = 30 * time.Second
+	time.Sleep(sampled)
 	perHost := (d.cpuTime() - before) / time.Duration(len(d.Nodes()))
-	return sample{idleMetric: float64(perHost.Milliseconds()) / d.options.Lasting.Seconds()}
+	return sample{idleMetric: float64(perHost.Milliseconds()) / sampled.Seconds()}
 }
 
 // cpuTime returns the CPU time of the processes on all nodes, and of their children that have exited.

@@ -25,16 +25,18 @@ var (
 		name: "ram-open-2gb", label: "ram, encrypted, 2 GB", nodes: oneNode, archives: true, gigabytes: 2,
 		deploy: deployRamEncrypted, settings: "One node with an encrypted repository on the same file system.",
 	}
+	pgBackRestOpenSmall = &contender{
+		name: "pgbackrest-open-2gb", label: "pgBackRest, encrypted, 2 GB", color: 2, nodes: oneNode, archives: true,
+		gigabytes: 2, deploy: deployPgBackRestEncrypted,
+		settings: "With `aes-256-cbc`, `archive-async` and one process for each core.",
+	}
 	ramOpen = &contender{
 		name: "ram-open", label: "ram, encrypted, 20 GB", nodes: oneNode, archives: true, gigabytes: 20,
 		deploy: deployRamEncrypted, settings: "The same with more databases.",
 	}
 	pgBackRestOpen = &contender{
 		name: "pgbackrest-open", label: "pgBackRest, encrypted, 20 GB", color: 2, nodes: oneNode, archives: true,
-		gigabytes: 20, settings: "With `aes-256-cbc`, `archive-async` and one process for each core.",
-		deploy: func(d *deployment) string {
-			return deployPgBackRestWith(d, pgBackRestCipher+d.asynchronous(runtime.GOMAXPROCS(0)))
-		},
+		gigabytes: 20, deploy: deployPgBackRestEncrypted, settings: "The same with more databases.",
 	}
 	ramOpenRemote = &contender{
 		name: "ram-open-s3", label: "ram, encrypted, 20 GB in S3", nodes: oneNode, archives: true, gigabytes: 20,
@@ -62,7 +64,7 @@ var openingSection = section{
 		"for one row, and the whole command is timed. pgBackRest restores all files and starts the server. In another " +
 		"run, ram counts the rows of three tables with 1.3 GB in all. The memory is the peak of ram's process in that " +
 		"run, without PostgreSQL. A full copy uses `--keep`, and replays no archived WAL.",
-	contenders: []*contender{ramOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote},
+	contenders: []*contender{ramOpenSmall, pgBackRestOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote},
 	metrics: []metric{
 		{name: elapsedMetric, title: "Time to the first row", unit: "s"},
 		{name: scanMetric, title: "Reading 1 GB of tables", unit: "s"},
@@ -70,6 +72,10 @@ var openingSection = section{
 		{name: openMemoryMetric, title: "Memory while reading", unit: "MB"},
 	},
 	rows: []row{{"open", "The end of the archive", (*deployment).measureOpening}},
+}
+
+func deployPgBackRestEncrypted(d *deployment) string {
+	return deployPgBackRestWith(d, pgBackRestCipher+d.asynchronous(runtime.GOMAXPROCS(0)))
 }
 
 func deployRamEncrypted(d *deployment) string {

@@ -78,7 +78,7 @@ var recoverySection = section{
 		{name: verifyMetric, title: "Duration of a verification", unit: "s"},
 		{name: extractMetric, title: "Duration of an extraction", unit: "s"},
 		{name: walMetric, title: "Replayed WAL", unit: "MB"},
-		{name: archiveMetric, title: "Rate of archiving", unit: "MB/s"},
+		{name: archiveMetric, title: "Rate of archiving", unit: "MB/s", moreIsBetter: true},
 	},
 	rows: []row{
 		{"wal-archive", "Bulk load", (*deployment).measureArchiving},

@@ -13,10 +13,16 @@ import (
 // results are omitted.
 func (all results) report() map[string]string {
 	files := map[string]string{}
+	if chart := all.summaryPicture(); chart != "" {
+		files[summaryChart] = chart
+	}
 	var page document
 	page.paragraph("# Comparison")
 	page.paragraph("`make compare` generates this page from `" + resultsFile + "`. Figures are medians. If there were " +
 		"several runs, their range is in parentheses. Lost writes are the total of all runs.")
+	if table := all.summaryTable(); table != "" {
+		page.WriteString("## Summary\n\n" + table + "\n\n")
+	}
 	for _, s := range sections {
 		var tables document
 		all, s := all.summarized(all.withMeasuredContenders(s))
@@ -105,8 +111,7 @@ func (all results) chart(s section, m metric) string {
 		group := svg.Group{Name: r.label, Unit: m.unit}
 		for _, c := range s.contenders {
 			if values := all.values(r, c, m); len(values) > 0 {
-				middle := median(values)
-				group.Bars = append(group.Bars, svg.Bar{Label: c.label, Lowest: middle, Highest: middle, Color: c.color})
+				group.Bars = append(group.Bars, medianBar(c.label, c, values))
 			}
 		}
 		chart.Groups = append(chart.Groups, group)

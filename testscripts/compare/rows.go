@@ -51,6 +51,8 @@ type metric struct {
 	name, title, unit string
 	// total is set if the samples are added up. Otherwise their median and range are shown.
 	total bool
+	// moreIsBetter is set for a rate. The summary needs it to mark a loss.
+	moreIsBetter bool
 	// chart is the file name of the metric's chart, or empty if it has none. note is the chart's subtitle.
 	chart, note string
 	logarithmic bool
@@ -135,7 +137,7 @@ var contenders = []*contender{
 	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramPooled, earlierPooled, patroniAddress,
 	ramBackup, earlierBackup, pgBackRest, baseBackup, ramSmall, ramLarge, ramStaged, earlierStaged,
 	ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
-	ramOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote,
+	ramOpenSmall, pgBackRestOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote,
 	ramText, pgBackRestText, ramPgbench, pgBackRestPgbench, ramVerify, pgBackRestVerify, ramNewNode, manualNewNode,
 	ramBusy, earlierBusy, patroniBusy, ramSlowStore,
 }
@@ -161,7 +163,7 @@ var sections = []section{
 		method: "pgbench runs its default transaction with 8 clients on the client host. All traffic passes through a " +
 			"switch in user space, so the ratio means more than the absolute figures.",
 		contenders: []*contender{ram, earlierRam, unmanaged},
-		metrics:    []metric{{name: throughputMetric, title: "Transactions per second", unit: "tps"}},
+		metrics:    []metric{{name: throughputMetric, title: "Transactions per second", unit: "tps", moreIsBetter: true}},
 		rows:       []row{{throughputRow, "pgbench", (*deployment).measureThroughput}},
 	},
 	witnessSection,

@@ -12,11 +12,12 @@ import (
 	"github.com/ramhq/ram/testscripts/faults"
 )
 
-// Options selects and sizes the measurements. All fields but Earlier are required.
+// Options selects and sizes the measurements. All fields but Rows and Earlier are required.
 type Options struct {
 	// Dir is the directory of the results, tables and charts.
 	Dir string
-	// Rows and Contenders are regular expressions for the names of the rows and contenders to measure.
+	// Rows and Contenders are regular expressions for the names of the rows and contenders to measure. If Rows is
+	// empty, the rows are those of the summary.
 	Rows, Contenders string
 	// Runs is the number of samples of each row and contender. Unless it is 1, throughput has at least throughputRuns.
 	Runs int
@@ -56,7 +57,7 @@ type turn struct {
 // machine's speed favors no contender. It returns an error if the options are invalid or select nothing.
 func schedule(o Options) ([]turn, error) {
 	if min(o.Runs, o.Scale, o.BackupScale, o.BusyScale) < 1 || o.Duration < time.Second {
-		return nil, errors.New("set RUNS, SCALE, BACKUP_SCALE, BUSY_SCALE and ORIGIN_MB to 1 or more, and DURATION to 1s or more")
+		return nil, errors.New("set RUNS, SCALE, BACKUP_SCALE and BUSY_SCALE to 1 or more, and DURATION to 1s or more")
 	}
 	if o.Lasting <= settlingTime {
 		return nil, fmt.Errorf("set LASTING to more than %s", settlingTime)
@@ -66,11 +67,15 @@ func schedule(o Options) ([]turn, error) {
 	if err := errors.Join(rowsErr, contendersErr); err != nil {
 		return nil, fmt.Errorf("%w; correct ROWS or CONTENDERS", err)
 	}
+	selected := inSummary
+	if o.Rows != "" {
+		selected = func(r row, _ *contender) bool { return rowNames.MatchString(r.name) }
+	}
 	var turns []turn
 	order := slices.DeleteFunc(slices.Clone(contenders), func(c *contender) bool { return c.earlier && o.Earlier == "" })
 	for run := 1; run <= max(o.Runs, throughputRuns); run++ {
 		for _, c := range order {
-			rows := slices.DeleteFunc(rowsOf(c), func(r row) bool { return !rowNames.MatchString(r.name) || run > o.runsOf(r) })
+			rows := slices.DeleteFunc(rowsOf(c), func(r row) bool { return !selected(r, c) || run > o.runsOf(r) })
 			if len(rows) == 0 || !contenderNames.MatchString(c.name) {
 				continue
 			}
