@@ -101,6 +101,20 @@ func TestDSNWarnsOfADatabaseThatTheSpecDoesNotCreate(t *testing.T) {
 	}
 }
 
+func TestDSNWarnsOfAWorkloadThatTheDriverIgnores(t *testing.T) {
+	f := newCluster(t)
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec()})
+	for flags, warns := range map[string]bool{
+		"--driver jdbc --workload short": true, "--driver pgx --workload bulk": true, "--driver jdbc": false,
+		"--driver psycopg --workload short": false, "--workload bulk": false,
+	} {
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), strings.Fields("dsn "+flags)...)
+		if got.Code != 0 || strings.Contains(got.Stderr, "has no effect") != warns {
+			t.Errorf("%s: %+v", flags, got)
+		}
+	}
+}
+
 func TestDSNWarnsOfASuperuserAtThePoolers(t *testing.T) {
 	f, s := newCluster(t), ctltest.Spec()
 	s.Pooler = new(spec.NewPooler())

@@ -41,6 +41,8 @@ type connectionString struct {
 	text string
 	// notes describe the settings that the driver needs, but that the string cannot contain.
 	notes []string
+	// usesLibpq is set if the string has the limits of the workload.
+	usesLibpq bool
 }
 
 // drivers holds the function that returns the connection string for each value of --driver. An error means that the
@@ -105,7 +107,7 @@ func (e destination) timeoutNotes(advice string) []string {
 
 // libpqString returns the string for the drivers that use libpq.
 func (e destination) libpqString() connectionString {
-	s := connectionString{text: e.libpq().URI(), notes: []string{e.workload.note}}
+	s := connectionString{text: e.libpq().URI(), notes: []string{e.workload.note}, usesLibpq: true}
 	if e.spreads() {
 		// An older libpq rejects the whole string, and the version of the servers does not imply that of a client.
 		s.notes = append(s.notes, "With libpq 16 or later, append &load_balance_hosts=random to spread the connections.")

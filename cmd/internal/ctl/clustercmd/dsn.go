@@ -71,7 +71,7 @@ COPY or a large statement that a busy server does not read for so long, so
 	cmd.Flags().StringVar(&f.user, "role", "", "`ROLE` to connect as; the same as --user")
 	cmd.Flags().StringVar(&f.dbname, "database", "", "`NAME` of the database; the same as --dbname")
 	cmd.Flags().StringVar(&f.driver, "driver", "libpq", "`NAME` of the client's driver")
-	cmd.Flags().StringVar(&f.workload, "workload", "general", "`KIND` of work: general, short or bulk")
+	cmd.Flags().StringVar(&f.workload, "workload", defaultWorkload, "`KIND` of work: general, short or bulk")
 	_ = cmd.RegisterFlagCompletionFunc("driver", cobra.FixedCompletions(driverNames(), cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		return a.dsn(ctx, client, f)
@@ -153,6 +153,9 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	if f.pooled && isSuperuser(resp.Spec, f.user) {
 		a.Warn("The poolers reject superusers. Omit --pooled for role %q.", f.user)
 	}
+	if f.workload != defaultWorkload && !s.usesLibpq {
+		a.Warn("--workload has no effect on the string for %s, which does not use libpq.", f.driver)
+	}
 	for _, note := range s.notes {
 		a.Warn("%s", note)
 	}
@@ -214,12 +217,14 @@ type workload struct {
 	note string
 }
 
+const defaultWorkload = "general"
+
 // workloads holds the limits for each value of --workload.
 var workloads = map[string]workload{
-	"general": {
+	defaultWorkload: {
 		userTimeout: "60000", keepalives: "60",
 		note: "This string waits 60 s for a server that is lost or does not read: use --workload short (4 s) for " +
-			"small statements, or --workload bulk (no limit) for COPY and restores.",
+			"small statements, or --workload bulk (up to 15 minutes) for COPY and restores.",
 	},
 	"short": {
 		userTimeout: "4000", keepalives: "3",

@@ -15,7 +15,7 @@ func ServiceURI(of *cli.App, cluster api.SpecResponse, name, password string) (s
 	if c.Endpoint != nil && !c.EndpointIsPooled() {
 		e.useEndpoint(c)
 	}
-	e.workload = workloads["general"]
+	e.workload = workloads[defaultWorkload]
 	e.user = name
 	e.dbname = name
 	caFile, err := a.clientCAFile(cluster)
