@@ -45,7 +45,7 @@ func (s *Server) authorized(route api.Route, next http.Handler) http.Handler {
 			return
 		case errors.Is(err, access.ErrUnknown):
 			err = api.Errorf(http.StatusUnauthorized,
-				"missing or invalid token: create one on a node, with sudo ramctrl secrets token create")
+				"missing or invalid token: create one on a node, with sudo ramctrl secrets token create NAME --role ROLE")
 		case err != nil:
 			// The token is known but no longer valid, and err gives the reason.
 			err = api.Errorf(http.StatusUnauthorized, "%s", err)
