@@ -67,7 +67,7 @@ var openingSection = section{
 	contenders: []*contender{ramOpenSmall, pgBackRestOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote},
 	metrics: []metric{
 		{name: elapsedMetric, title: "Time to the first row", unit: "s"},
-		{name: scanMetric, title: "Reading 1 GB of tables", unit: "s"},
+		{name: scanMetric, title: "Reading tables, for each GB", unit: "s"},
 		{name: copyMetric, title: "A full copy, for each GB", unit: "s"},
 		{name: openMemoryMetric, title: "Memory while reading", unit: "MB"},
 	},

@@ -31,7 +31,7 @@ var (
 	pgBackRestRecovery = &contender{
 		name: "pgbackrest-recovery", label: "pgBackRest, directory", color: 2, nodes: oneNode, archives: true,
 		overrides: rareCheckpoints, deploy: deployPgBackRestRecovery,
-		settings: "pgBackRest as above, with `archive-async` and one process for each core.",
+		settings: "The settings of **pgBackRest**, with `archive-async` and one process for each core.",
 	}
 	baseBackupRecovery = &contender{
 		name: "postgres-recovery", label: "pg_basebackup and cp", color: 3, nodes: oneNode, archives: true,
