@@ -69,8 +69,9 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 			t.Errorf("the plan does not contain %q:\n%s", part, plan)
 		}
 	}
-	if changed := changedSettings(plan); !slices.Equal(changed, []string{"cluster_name", "wal_log_hints"}) {
-		t.Errorf("the plan changes the settings %q, want cluster_name and wal_log_hints", changed)
+	wantChanged := []string{"cluster_name", "restart_after_crash", "wal_log_hints"}
+	if changed := changedSettings(plan); !slices.Equal(changed, wantChanged) {
+		t.Errorf("the plan changes the settings %q, want %q", changed, wantChanged)
 	}
 	c.Mark("b")
 	c.Part("the host starts the server at boot until it is adopted", func(t *testing.T) {

@@ -37,7 +37,7 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
 	plan := c.CtlOK("plan", c.SpecFile("a"))
-	want := []string{"cluster_name", "wal_log_hints"}                         // the other settings keep their imported values
+	want := []string{"cluster_name", "restart_after_crash", "wal_log_hints"}  // the other settings keep their imported values
 	if c.SQLUnmanaged("a", "admin", "SHOW password_encryption")[0] == "md5" { // the default of PostgreSQL 13
 		want = slices.Insert(want, 1, "password_encryption")
 	}

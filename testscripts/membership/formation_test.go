@@ -59,7 +59,7 @@ func TestClusterForms(t *testing.T) {
 				}
 			}
 		}
-		if r := c.CtlAs("wrong", "status"); r.Code != 1 || !strings.Contains(r.Stderr, "admin.token") {
+		if r := c.CtlAs("wrong", "status"); r.Code != 1 || !strings.Contains(r.Stderr, "secrets token create") {
 			t.Errorf("ramctrl with a wrong token: %s", r)
 		}
 	})
