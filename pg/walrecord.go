@@ -256,15 +256,20 @@ func WALBeyondDamage(wal WAL, at LSN) LSN {
 }
 
 // lastPage returns the start of the last valid page after the position at, or that of the page that contains at.
-func lastPage(wal io.ReaderAt, at LSN) LSN {
+func lastPage(wal WAL, at LSN) LSN {
+	last := at - at%walPage
+	pages := pageFinder{wal: wal}
+	if header := headerBefore(wal, alignLSN(at, walPage)); header != nil {
+		pages.accept(header)
+	}
 	header := make([]byte, walPageHeader)
-	for last := at - at%walPage; ; {
+	for {
 		for start := last + walPage; start <= last+maxWALGap; start += walPage {
-			if readPage(wal, start, header) {
+			if pages.read(start, header) {
 				last = start
 			}
 		}
-		next, found := nextLargeSegment(wal, last)
+		next, found := pages.nextLargeSegment(last)
 		if !found {
 			return last
 		}
@@ -272,15 +277,40 @@ func lastPage(wal io.ReaderAt, at LSN) LSN {
 	}
 }
 
+// pageFinder reads page headers in the order of their positions. The timelines of valid pages never decrease. A page with
+// an earlier one is left from a segment that was recycled under its own number, because it lay beyond a switch of timelines.
+type pageFinder struct {
+	wal      WAL
+	timeline Timeline
+}
+
+// read is like readPage, but also rejects a page of an earlier timeline.
+func (f *pageFinder) read(start LSN, header []byte) bool {
+	return readPage(f.wal, start, header) && f.accept(header)
+}
+
+// accept reports whether a page can follow those so far.
+func (f *pageFinder) accept(header []byte) bool {
+	timeline := Timeline(binary.NativeEndian.Uint32(header[4:])) // xlp_tli
+	if timeline < f.timeline {
+		return false
+	}
+	// A damaged header must not hide the pages after it.
+	if timeline <= f.wal.Timeline() {
+		f.timeline = timeline
+	}
+	return true
+}
+
 // nextLargeSegment returns the start of one of the two segments after a page, if it has been written and segments are
 // so large that maxWALGap does not cover both. A segment switch leaves the rest of its segment without valid pages.
-func nextLargeSegment(wal io.ReaderAt, page LSN) (start LSN, found bool) {
+func (f *pageFinder) nextLargeSegment(page LSN) (start LSN, found bool) {
 	const sizeOffset = 32 // of xlp_seg_size
 	header := make([]byte, walSegmentHeader)
 	for size := LSN(maxWALGap); ValidSegmentSize(int64(size)); size *= 2 {
 		next := alignLSN(page+1, size)
 		for _, start := range []LSN{next, next + size} {
-			if readPage(wal, start, header) && LSN(binary.NativeEndian.Uint32(header[sizeOffset:])) == size {
+			if f.read(start, header) && LSN(binary.NativeEndian.Uint32(header[sizeOffset:])) == size {
 				return start, true
 			}
 		}

@@ -134,6 +134,25 @@ func TestWALBeyondDamage(t *testing.T) {
 	}
 }
 
+// PostgreSQL can recycle a segment of the previous timeline under the same number, so that its pages keep valid addresses.
+func TestPagesOfAnEarlierTimelineAreNotWAL(t *testing.T) {
+	const at = page + 96
+	for timeline, want := range map[uint32]pg.LSN{1: 0, 2: 6 * page, 3: 6 * page} {
+		wal := walWith(at, 5*page)
+		clear(wal[at : 4*page])
+		for start := 4 * page; start <= 6*page; start += page {
+			binary.NativeEndian.PutUint32(wal[start+4:], timeline)
+		}
+		reader := walReader{bytes.NewReader(wal)}
+		if got := pg.WALBeyondDamage(reader, at); got != want {
+			t.Errorf("with pages of timeline %d after timeline 2, WALBeyondDamage returns %s, want %s", timeline, got, want)
+		}
+		if got := pg.WALEndAfter(reader, at); (got == at) != (want == 0) {
+			t.Errorf("with pages of timeline %d after timeline 2, WALEndAfter returns %s", timeline, got)
+		}
+	}
+}
+
 func TestWALEndAfter(t *testing.T) {
 	const first = page + 24
 	// withSecond appends a record of 104 bytes with the given xl_prev to a record of 104 bytes.
