@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -21,6 +22,8 @@ type Replication struct {
 	clients  *Clients
 	process  *Process
 	sessions *Sessions
+	// persistedCopies is the result of recentDatabases before the latest restartpoint of PersistCopies, or nil.
+	persistedCopies atomic.Pointer[string]
 }
 
 const (

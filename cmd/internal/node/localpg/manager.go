@@ -206,6 +206,7 @@ func (m *Manager) Workers() []local.Worker {
 		m.Objects, m.Stager, m.SlotCopies, local.Loop(m.Scratch.Run), local.Loop(m.TableStats.Run),
 		m.certificates, m.summarizer, m.kept.list, m.kept.sizes,
 		newDatabaseCheck(m.env.Log, m.Server, m.latest),
+		newCopyCheck(m.env.Log, m.Server, m.latest),
 		disks.NewSpeedCheck(m.disks, m.latest),
 	}
 	return slices.Concat(workers, m.Archive.Workers(), m.disks.Workers(), backupcheck.Workers(m.env, m.latest))
