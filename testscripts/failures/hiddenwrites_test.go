@@ -257,9 +257,17 @@ func TestCascadingStandbyThatCrashesAfterItsWALWasOverwritten(t *testing.T) {
 	c.Psql("c", "SET synchronous_commit = local; TRUNCATE orders")
 	c.Until("node d has replayed the TRUNCATE", func() bool { return c.Query("d", "SELECT count(*)::text FROM orders")[0] == "0" })
 	c.PgCtl("c", "stop", "-w")
+	hasUnreplayedWAL := func() bool {
+		return c.Query("d", "SELECT (pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn())::text")[0] == "true"
+	}
+	c.Until("node d has replayed the shutdown of node c", func() bool { return !hasUnreplayedWAL() })
+	replayed := c.Query("d", "SELECT pg_last_wal_replay_lsn()::text")[0]
 	c.Exec("a", "CREATE TABLE later AS SELECT generate_series(1, 20000)")
 	startManually(t, c, "c", true)
-	awaitReceipt(c, "d")
+	// Node d may never receive all of that WAL, because it disconnects whenever it reads an invalid record.
+	c.Until("node d has overwritten the WAL that it had replayed", func() bool {
+		return c.Query("d", "SELECT (pg_last_wal_receive_lsn() > '"+replayed+"')::text")[0] == "true"
+	})
 	c.PgCtl("d", "stop", "-w", "-m", "immediate")
 	c.Start("c", "d")
 	wantOrdersAfterClone(t, c, "d")
