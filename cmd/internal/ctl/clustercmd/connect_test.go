@@ -216,6 +216,30 @@ func TestDSNUsesTheEndpoint(t *testing.T) {
 	}
 }
 
+// The example for HAProxy listens on PostgreSQL's port, so the endpoint of a load balancer has nothing on the poolers' port.
+func TestDSNWarnsIfRamDoesNotRouteAPooledEndpoint(t *testing.T) {
+	names := []string{"db.example.org"}
+	for name, c := range map[string]struct {
+		endpoint spec.Endpoint
+		args     []string
+		warns    bool
+	}{
+		"only names":          {spec.Endpoint{Names: names}, nil, true},
+		"only names, --nodes": {spec.Endpoint{Names: names}, []string{"--nodes"}, false},
+		"an address":          {spec.Endpoint{Names: names, Address: "10.0.0.10"}, nil, false},
+		"a command":           {spec.Endpoint{Names: names, Command: []string{"/bin/move"}}, nil, false},
+	} {
+		f, s := newCluster(t), ctltest.Spec()
+		s.Endpoint, s.Pooler = &c.endpoint, new(spec.NewPooler())
+		f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), append([]string{"dsn", "--pooled"}, c.args...)...)
+		warns := strings.Contains(got.Stderr, "db.example.org must lead to a pooler on port 6432")
+		if got.Code != 0 || warns != c.warns {
+			t.Errorf("%s: got %+v, want a warning: %t", name, got, c.warns)
+		}
+	}
+}
+
 // An endpoint without a pooler leads only to the primary, so it is no remedy here.
 func TestDSNOfAStandbyForNodePostgresDoesNotAskForAnEndpoint(t *testing.T) {
 	f, s := newCluster(t), ctltest.Spec()

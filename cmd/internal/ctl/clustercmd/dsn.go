@@ -132,6 +132,10 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 				a.Warn("All readers of the endpoint use one standby. Add --nodes to spread them over the poolers.")
 			}
 			e.useEndpoint(c)
+			if f.pooled && !c.Endpoint.HasHolder() {
+				a.Warn("The endpoint has no address or command, so %s must lead to a pooler on port %d by your own means. "+
+					"If it is a load balancer for PostgreSQL, add --nodes.", e.hosts[0], e.ports[0])
+			}
 		} else if !f.pooled && c.EndpointIsPooled() {
 			a.Warn("This string lists the nodes, because the endpoint leads to the poolers. Add --pooled to use it.")
 		}
