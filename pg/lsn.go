@@ -10,6 +10,9 @@ import (
 // is not known. In text and in JSON it has PostgreSQL's form, such as 16/B374D848.
 type LSN uint64
 
+// MaxLSN is later than every position in the WAL.
+const MaxLSN = ^LSN(0)
+
 // ParseLSN parses an LSN in PostgreSQL's text format, such as 16/B374D848. The empty string yields the zero LSN. It
 // returns an error for malformed text.
 func ParseLSN(s string) (LSN, error) {

@@ -127,7 +127,7 @@ func CheckSummarizable(parent Parent, source pg.BackupSource) error {
 // summariesSince returns the summaries of the WAL between the start of the parent and end. It returns an error if they
 // have a gap, or describe WAL that the server has not replayed.
 func summariesSince(parent Parent, source pg.BackupSource, end pg.LSN) ([]pg.WALSummary, error) {
-	const endless = ^pg.LSN(0)
+	const endless = pg.MaxLSN
 	var used []pg.WALSummary
 	from := parent.StartLSN
 	current := pg.Switchpoint{Timeline: source.History.Timeline, LSN: endless}

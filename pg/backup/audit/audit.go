@@ -135,7 +135,7 @@ func (a *run) list(ctx context.Context) (err error) {
 		return err
 	}
 	needed := map[backup.Stored]bool{}
-	oldest := ^pg.LSN(0)
+	oldest := pg.MaxLSN
 	for _, e := range entries {
 		if e.CheckUsable() != nil || e.Unauthenticated || !pg.ValidSegmentSize(e.SegmentSize) {
 			continue
@@ -161,7 +161,7 @@ func (a *run) list(ctx context.Context) (err error) {
 	directories, err := a.repository.Segments(ctx, "")
 	for _, d := range directories {
 		for _, s := range d.Segments {
-			if file := d.File(s); a.overlaps(file, oldest, ^pg.LSN(0)) {
+			if file := d.File(s); a.overlaps(file, oldest, pg.MaxLSN) {
 				name, _ := backup.WALName(file)
 				a.objects = append(a.objects, object{Stored: backup.Stored{Object: name, Size: int64(s.Size)}, segment: file})
 			}

@@ -30,6 +30,8 @@ func (c DatabaseCopy) String() string {
 type CopyFinder struct {
 	scanner recordScanner
 	from    pg.LSN
+	// unreplayed is a position from which on the files have the result of no copy.
+	unreplayed pg.LSN
 	// created has the directories that the WAL has created as copies.
 	created map[databaseDir]*createdDir
 	// sources has the directories that are the source of one in created, or have been.
@@ -53,7 +55,7 @@ func (c *createdDir) existsAt(end pg.LSN) bool { return c.dropped == 0 || c.drop
 
 // NewCopyFinder returns a CopyFinder that ignores the records before a position.
 func NewCopyFinder(from pg.LSN) *CopyFinder {
-	f := &CopyFinder{from: from, created: map[databaseDir]*createdDir{}, sources: map[databaseDir]bool{}}
+	f := &CopyFinder{from: from, unreplayed: pg.MaxLSN, created: map[databaseDir]*createdDir{}, sources: map[databaseDir]bool{}}
 	f.scanner.visit = f.add
 	return f
 }
@@ -81,14 +83,16 @@ var ErrOutdatedCopy = errors.New("which recovery cannot repeat")
 
 // CheckCopies returns ErrOutdatedCopy if a directory has an outdated DatabaseCopy, and another error if its WAL cannot be
 // read. The directory is a clone, has been rewound, or is that of a crashed standby. Its recovery begins at start. segments
-// names the WAL from there to the latest change that its files can have, in order, and open opens one of them.
+// names the WAL from there to the latest change that its files can have, in order, and open opens one of them. A
+// standby has not yet replayed the commit of any copy from unreplayed on; other callers pass pg.MaxLSN.
 //
 // Otherwise it returns the OIDs of the databases from which recovery makes lasting copies. The caller must check that the
 // server still has them, because the record of a removal follows it, and so may be beyond those segments.
 func CheckCopies(
-	start pg.LSN, id pg.SystemID, segments []string, open func(name string) (io.ReadCloser, error),
+	start, unreplayed pg.LSN, id pg.SystemID, segments []string, open func(name string) (io.ReadCloser, error),
 ) (sources []uint32, _ error) {
 	f := NewCopyFinder(start)
+	f.unreplayed = unreplayed
 	for _, name := range segments {
 		segment, err := open(name)
 		if err != nil {
@@ -100,7 +104,7 @@ func CheckCopies(
 			return nil, err
 		}
 	}
-	const end = ^pg.LSN(0) // a standby replays all WAL
+	const end = pg.MaxLSN // a standby replays all WAL
 	if copies := f.Outdated(end); len(copies) > 0 {
 		return nil, fmt.Errorf("%s, %w", copies[0], ErrOutdatedCopy)
 	}
@@ -131,7 +135,7 @@ func (f *CopyFinder) add(rec record) {
 	operation, manager := prefix[16]&^recordFlags, prefix[17]
 	switch {
 	case manager == resourceManagerDatabase && operation == databaseCreate:
-		f.addCopy(mainData(prefix))
+		f.addCopy(mainData(prefix), rec.start)
 	case rec.effect == createsTablespace:
 		data := words(mainData(prefix))
 		f.tablespace = data.next()
@@ -148,14 +152,17 @@ func (f *CopyFinder) add(rec record) {
 	}
 }
 
-// addCopy processes the data of a record that copies one directory of a database.
-func (f *CopyFinder) addCopy(data words) {
+// addCopy processes the data of a record that copies one directory of a database, and begins at a position.
+func (f *CopyFinder) addCopy(data words, start pg.LSN) {
 	to := databaseDir{database: data.next(), tablespace: data.next()}
 	from := databaseDir{database: data.next(), tablespace: data.next()}
 	if earlier := f.created[from]; earlier != nil {
 		// Recovery creates that directory too, and repeats all its changes.
 		f.created[to] = &createdDir{source: earlier.source, isOutdated: earlier.isOutdated}
 		return
+	}
+	if start >= f.unreplayed {
+		return // the source has none of its later changes yet
 	}
 	f.created[to] = &createdDir{source: from}
 	f.sources[from] = true

@@ -18,10 +18,13 @@ import (
 )
 
 // WALCheck examines the WAL that a directory replays after it has received the files of a running server. Recovery begins at
-// start. segments names the WAL from there to the end of the copying, in order, and open opens one of them.
+// start. segments names the WAL from there to the end of the copying, in order, and open opens one of them. The
+// files have no change that follows the commit of a copied database whose record begins at or after unreplayed.
 //
 // The directory fails the check if the result is an error, or the OID of a database that the server no longer has.
-type WALCheck func(start pg.LSN, id pg.SystemID, segments []string, open func(name string) (io.ReadCloser, error)) ([]uint32, error)
+type WALCheck func(
+	start, unreplayed pg.LSN, id pg.SystemID, segments []string, open func(name string) (io.ReadCloser, error),
+) ([]uint32, error)
 
 // checkQueryTimeout limits each query of a check.
 const checkQueryTimeout = time.Minute
@@ -47,7 +50,7 @@ func (d dir) checkClonedWAL(ctx context.Context, data string, o CloneOptions) er
 			segments = append(segments, entry.Name())
 		}
 	}
-	templates, err := o.CheckWAL(start, o.SystemID, segments, d.segmentOpener(ctx, walDir))
+	templates, err := o.CheckWAL(start, pg.MaxLSN, o.SystemID, segments, d.segmentOpener(ctx, walDir))
 	if err != nil || len(templates) == 0 {
 		return err
 	}
@@ -87,7 +90,7 @@ func (w *rewindWAL) check(ctx context.Context, o RewindOptions) error {
 		segments = append(segments, name)
 		wasComplete[name] = number < w.numberAt(w.flushed)
 	}
-	templates, err := o.CheckWAL(start, primary.systemID, segments, func(name string) (segment io.ReadCloser, err error) {
+	templates, err := o.CheckWAL(start, pg.MaxLSN, primary.systemID, segments, func(name string) (segment io.ReadCloser, err error) {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -121,24 +124,36 @@ func CheckAfterCrash(ctx context.Context, d *datadir.Dir, check WALCheck) error 
 	if control.State != "in archive recovery" {
 		return nil
 	}
-	reader, err := d.WAL.Open(ctx, control.CheckpointRedo)
+	segments, _, err := dir{d}.segmentsFrom(ctx, control)
 	if err != nil {
 		return err
+	}
+	// A standby with a delay may have received much WAL that it has never replayed. The replay of a copy's commit advances
+	// the minimum recovery point; see xact_redo_commit in PostgreSQL's source.
+	unreplayed := control.MinRecoveryEnd
+	// The remaining templates need no check, because a standby removes files only when it replays the record for that.
+	_, err = check(control.CheckpointRedo, unreplayed, control.SystemID, segments, dir{d}.segmentOpener(ctx, filepath.Join(d.Path, "pg_wal")))
+	return err
+}
+
+// segmentsFrom returns the names of the segments that a recovery from the control file's checkpoint would replay, and the
+// end of that WAL. The results are empty if the directory has no such WAL.
+func (d dir) segmentsFrom(ctx context.Context, control pg.ControlData) (segments []string, end pg.LSN, _ error) {
+	reader, err := d.WAL.Open(ctx, control.CheckpointRedo)
+	if err != nil {
+		return nil, 0, err
 	}
 	defer reader.Close()
 	// The files after the end of the WAL are recycled ones, whose content does not match their names.
 	scan, err := reader.Scan(ctx, control.CheckpointRedo, 0)
 	if err != nil || scan.Last == 0 {
-		return err
+		return nil, 0, err
 	}
 	size := int64(control.SegmentSize)
-	var segments []string
 	for number := uint64(control.CheckpointRedo) / uint64(size); number <= uint64(scan.End-1)/uint64(size); number++ {
 		segments = append(segments, pg.SegmentName(reader.History().SegmentTimeline(number, size), number, size))
 	}
-	// The remaining templates need no check, because a standby removes files only when it replays the record for that.
-	_, err = check(control.CheckpointRedo, control.SystemID, segments, dir{d}.segmentOpener(ctx, filepath.Join(d.Path, "pg_wal")))
-	return err
+	return segments, scan.End, nil
 }
 
 // segmentOpener returns a function that opens a file in walDir, for a WALCheck.

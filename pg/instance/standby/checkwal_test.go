@@ -131,8 +131,8 @@ func TestACloneThatMayLackADatabaseFails(t *testing.T) {
 	// The WAL lacks the record of a drop that is still in progress, so the source is asked for the templates.
 	const template1, dropped = 1, 99999
 	for _, template := range []uint32{dropped, template1} {
-		o.CheckWAL = func(start pg.LSN, id pg.SystemID, names []string, open func(string) (io.ReadCloser, error)) ([]uint32, error) {
-			_, err := wal.CheckCopies(start, id, names, open)
+		o.CheckWAL = func(start, end pg.LSN, id pg.SystemID, names []string, open func(string) (io.ReadCloser, error)) ([]uint32, error) {
+			_, err := wal.CheckCopies(start, end, id, names, open)
 			return []uint32{template}, err
 		}
 		err := b.Clone(t.Context(), o)
@@ -281,6 +281,34 @@ func TestACrashedStandbyThatWouldCopyAnOutdatedTemplateFailsItsCheck(t *testing.
 	if err := crashAndCheck(); !errors.Is(err, wal.ErrOutdatedCopy) {
 		t.Errorf("with a dropped template: got %v, want ErrOutdatedCopy", err)
 	}
+}
+
+// A standby with a delay is in this state for as long as that delay.
+func TestACrashedStandbyThatHasOnlyReceivedACopyPassesItsCheck(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a, b := pgtest.Pair(t)
+	stopAutovacuum(t, a, b)
+	createOriginal(t, a)
+	a.SQL(t, "CHECKPOINT")
+	b.AwaitReplay(t, a)
+	b.SQL(t, "CHECKPOINT")
+	b.SQL(t, "SELECT pg_wal_replay_pause()")
+
+	copyOriginal(t, a)
+	extendOriginal(t, a)
+	end := a.SQL(t, "SELECT pg_current_wal_flush_lsn()::text")
+	pgtest.WaitFor(t, "the standby has received the WAL", func() bool {
+		return b.SQL(t, "SELECT (pg_last_wal_receive_lsn() >= '"+end+"')::text") == "true"
+	})
+	if err := b.Process.Stop(t.Context(), guard.Immediate, time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	if err := standby.CheckAfterCrash(t.Context(), b.Data, wal.CheckCopies); err != nil {
+		t.Errorf("got %v, want no error", err)
+	}
+	wantRows(t, b, a, "copied")
 }
 
 // moveWALToArchive moves the primary's WAL so far into a directory, from which the rewind of n can get it.
