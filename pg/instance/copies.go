@@ -15,26 +15,34 @@ SELECT coalesce(pg_postmaster_start_time() || ' ' || string_agg(d.xmin::text, ' 
 FROM pg_database d, pg_control_checkpoint() c
 WHERE age(d.xmin) BETWEEN 0 AND age(coalesce(nullif(c.oldest_active_xid::text, '0'), split_part(c.next_xid, ':', 2))::xid)`
 
-// PersistCopies performs a restartpoint if the standby has replayed the creation or a change of a database since its last
-// one. Otherwise it takes one quick query. After a promotion, it performs a checkpoint instead. It returns the error of
-// either statement, and is safe for concurrent use.
+// PersistCopies performs a restartpoint if the standby has replayed the file copy of a database since its last one. After a
+// promotion, it performs a checkpoint instead. It returns the error of a statement, and is safe for concurrent use.
+//
+// It usually takes one quick query. The catalog does not show how a database was created, so after each change of
+// pg_database it calls repeatsCopy, which reports whether a recovery would repeat a copy. An error counts as a copy.
 //
 // The WAL has no content for a database that is copied as files, so a second replay copies the source as it is by then. A
 // primary prevents that with a checkpoint before the commit. A standby does not, and neither does its promotion, so a crash
-// would replay the copy again. The catalog does not show how a database was created, so all changes count.
+// would replay the copy again.
 //
 // See https://www.postgresql.org/docs/current/sql-createdatabase.html#CREATE-DATABASE-STRATEGY.
-func (repl *Replication) PersistCopies(ctx context.Context) error {
+func (repl *Replication) PersistCopies(ctx context.Context, repeatsCopy func() (bool, error)) error {
 	recent, err := repl.recentDatabases(ctx)
 	if err != nil {
 		return fmt.Errorf("look for new databases: %w", err)
 	}
-	// The transaction of a copy is still active at its checkpoint, so its row stays recent until the next one.
-	if persisted := repl.persistedCopies.Load(); recent == "" || persisted != nil && *persisted == recent {
+	if recent == "" {
 		return nil
 	}
-	if err := repl.Checkpoint(ctx); err != nil {
-		return err
+	// The transaction of a copy is still active at its checkpoint, so its row stays recent until the next one.
+	if persisted := repl.persistedCopies.Load(); persisted != nil && *persisted == recent {
+		return nil
+	}
+	// A restartpoint writes all dirty buffers at once, which can delay commits on a busy disk.
+	if repeats, err := repeatsCopy(); repeats || err != nil {
+		if err := repl.Checkpoint(ctx); err != nil {
+			return err
+		}
 	}
 	repl.persistedCopies.Store(&recent)
 	return nil

@@ -22,7 +22,7 @@ type Replication struct {
 	clients  *Clients
 	process  *Process
 	sessions *Sessions
-	// persistedCopies is the result of recentDatabases before the latest restartpoint of PersistCopies, or nil.
+	// persistedCopies is the latest result of recentDatabases that PersistCopies has dealt with, or nil.
 	persistedCopies atomic.Pointer[string]
 }
 

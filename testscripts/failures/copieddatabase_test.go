@@ -98,6 +98,87 @@ func TestStandbyPerformsARestartpointAfterACopy(t *testing.T) {
 	})
 }
 
+// A promotion before the end of that restartpoint would lose the database in a crash, and no check would detect it.
+func TestPromotionWaitsForTheRestartpointAfterACopy(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes)
+	createTemplate(t, c)
+	c.Stop("b")
+	copyAndDropTemplate(t, c)
+	checkpointer := c.FindProcess("b", "checkpointer").PID
+	signalProcess(t, checkpointer, syscall.SIGSTOP)
+	c.Start("b")
+	c.AwaitFormed()
+	c.Barrier()
+
+	c.CtlOK("switchover", "--to", "b", "--auto-approve", "--detach")
+	c.Until("node b has postponed its promotion", func() bool {
+		if c.Query("b", "SELECT pg_is_in_recovery()::text")[0] != "true" {
+			t.Fatal("node b was promoted before its restartpoint had ended")
+		}
+		return strings.Contains(c.Ctl("status").Stdout, "the promotion must wait for a restartpoint")
+	})
+	signalProcess(t, checkpointer, syscall.SIGCONT)
+	c.CheckHealthy()
+	c.KillTree(cluster.ABC...)
+	c.Start(cluster.ABC...)
+	c.CheckHealthy()
+	checkCopiedOrders(t, c, cluster.ABC...)
+}
+
+// A restartpoint writes all dirty buffers, so ram must not request one for a change of pg_database that copies no files.
+func TestOtherChangesOfDatabasesNeedNoRestartpoint(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
+	createTemplate(t, c)
+	prepareCopy(c)
+	// This checkpoint makes another restartpoint possible.
+	c.Exec("a", "CHECKPOINT")
+	redo := c.Query("a", "SELECT redo_lsn::text FROM pg_control_checkpoint()")[0]
+	c.Exec("a", "ALTER DATABASE original CONNECTION LIMIT 50")
+	awaitReplayOfA(c)
+	c.KillTree("a")
+	c.AwaitNewPrimary("a")
+	c.Write()
+	for _, node := range []string{"b", "c"} {
+		if c.Query(node, "SELECT redo_lsn::text FROM pg_control_checkpoint()")[0] == redo {
+			t.Errorf("node %s has performed a restartpoint at %s", node, redo)
+		}
+	}
+}
+
+// Such a standby accepts no session that could request a restartpoint, and a failover restarts it.
+func TestStandbyThatAwaitsASnapshotKeepsACopiedDatabase(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
+	createTemplate(t, c)
+	c.Exec("a", "CREATE TABLE unfinished (n int)")
+	if _, err := c.Connect("a").Exec(t.Context(), overflow); err != nil {
+		t.Fatal(err)
+	}
+	prepareCopy(c)
+	for _, node := range []string{"b", "c"} {
+		c.KillTree(node)
+		c.Start(node)
+		c.Await("the standby awaits a snapshot", cluster.NodeHasReason(node, "64 subtransactions"))
+	}
+	c.Exec("a", copyStatement(t))
+	c.Exec("a", "DROP DATABASE original")
+	commitRows(c, "a", "acknowledged")
+	c.Until("both standbys have replayed the WAL", func() bool {
+		return c.Query("a", "SELECT count(*)::text FROM pg_stat_replication WHERE replay_lsn = pg_current_wal_flush_lsn()")[0] == "2"
+	})
+	c.KillTree("a")
+	c.AwaitNewPrimary("a")
+	checkRowsOnPrimary(t, c, "acknowledged")
+	c.Start("a")
+	c.CheckHealthy()
+	checkCopiedOrders(t, c, cluster.ABC...)
+}
+
 func createTemplate(t *testing.T, c *cluster.Cluster) {
 	c.Exec("a", "CREATE DATABASE original")
 	original := c.ConnectTo("a", "original")
@@ -108,17 +189,25 @@ func createTemplate(t *testing.T, c *cluster.Cluster) {
 }
 
 func copyTemplate(t *testing.T, c *cluster.Cluster) {
-	// No recovery may create the template again. These restartpoints also postpone the next timed ones.
+	prepareCopy(c)
+	c.Exec("a", copyStatement(t))
+}
+
+// prepareCopy performs restartpoints, so that no recovery creates the template again. They also postpone the next timed ones.
+func prepareCopy(c *cluster.Cluster) {
 	c.Exec("a", "CHECKPOINT")
 	awaitReplayOfA(c)
 	c.Exec("b", "CHECKPOINT")
 	c.Exec("c", "CHECKPOINT")
+}
 
-	strategy := ""
-	if pgtest.Major(t) >= 15 { // it is the only one before
-		strategy = " STRATEGY FILE_COPY"
+// copyStatement returns the statement that copies the files of the database original to the database shop.
+func copyStatement(t *testing.T) string {
+	const statement = "CREATE DATABASE shop TEMPLATE original"
+	if pgtest.Major(t) < 15 {
+		return statement // there is no other strategy
 	}
-	c.Exec("a", "CREATE DATABASE shop TEMPLATE original"+strategy)
+	return statement + " STRATEGY FILE_COPY"
 }
 
 // copyAndDropTemplate creates the database shop, with 1000 orders, from a template that it then drops. It returns when the

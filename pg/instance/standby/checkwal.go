@@ -136,6 +136,24 @@ func CheckAfterCrash(ctx context.Context, d *datadir.Dir, check WALCheck) error 
 	return err
 }
 
+// CheckWhileRunning applies check to the WAL that a running server would replay if it crashed now, and returns the results
+// of check. It also returns an error if it cannot read that WAL, as when a restartpoint removes a segment meanwhile. It reads
+// all WAL since the last checkpoint or restartpoint, which can take seconds.
+func CheckWhileRunning(ctx context.Context, d *datadir.Dir, check WALCheck) ([]uint32, error) {
+	control, err := d.Control.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	segments, end, err := dir{d}.segmentsFrom(ctx, control)
+	if err != nil {
+		return nil, err
+	}
+	if end == 0 || end < control.MinRecoveryEnd {
+		return nil, fmt.Errorf("the WAL from %s to %s is incomplete", control.CheckpointRedo, control.MinRecoveryEnd)
+	}
+	return check(control.CheckpointRedo, pg.MaxLSN, control.SystemID, segments, dir{d}.segmentOpener(ctx, filepath.Join(d.Path, "pg_wal")))
+}
+
 // segmentsFrom returns the names of the segments that a recovery from the control file's checkpoint would replay, and the
 // end of that WAL. The results are empty if the directory has no such WAL.
 func (d dir) segmentsFrom(ctx context.Context, control pg.ControlData) (segments []string, end pg.LSN, _ error) {

@@ -2,13 +2,17 @@ package localpg
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/standby"
 )
 
 // postmaster identifies the time from one start of a server to the next, across a promotion.
@@ -39,24 +43,45 @@ func newCopyCheck(log zerolog.Logger, server *local.Server, latest *local.Latest
 				return true, nil // a primary performs the checkpoints for its own copies
 			}
 			isPrimary := !latest.Observation().Server.Recovery
-			return isPrimary, p.inst.Replication.PersistCopies(ctx)
+			return isPrimary, persistCopies(ctx, p.inst)
 		},
 	})
 }
 
-// persistCopiesTimeout limits the restartpoint before a promotion, during which the cluster accepts no writes.
+// persistCopies calls instance.Replication.PersistCopies.
+func persistCopies(ctx context.Context, inst *instance.Instance) error {
+	return inst.Replication.PersistCopies(ctx, func() (bool, error) { return repeatsCopy(ctx, inst) })
+}
+
+// repeatsCopy reports whether the running server would repeat the file copy of a database if it crashed now.
+func repeatsCopy(ctx context.Context, inst *instance.Instance) (bool, error) {
+	templates, err := standby.CheckWhileRunning(ctx, inst.Data, wal.CheckCopies)
+	if errors.Is(err, wal.ErrOutdatedCopy) {
+		return true, nil
+	}
+	return len(templates) > 0, err
+}
+
+// persistCopiesTimeout limits one attempt at the restartpoint before a promotion. The restartpoint continues afterwards.
 const persistCopiesTimeout = 20 * time.Second
 
-// persistCopies precedes a promotion, because the copy check may not have seen the latest WAL. A failure does not prevent
-// the promotion, after which that check retries. The only error is that of ctx.
-func (m *Manager) persistCopies(ctx context.Context, inst *instance.Instance) error {
+// persistCopiesBeforePromotion must precede a promotion, because the copy check may not have seen the latest WAL. It returns
+// an error if a crash would still repeat a copy. No check precedes the start of a primary, so such a server must remain a
+// standby. After any other failure, the copy check retries on the new primary.
+func (m *Manager) persistCopiesBeforePromotion(ctx context.Context, inst *instance.Instance) error {
 	if m.latest.Observation().Server.AwaitsSnapshot() {
 		return nil // the server accepts no connections
 	}
 	limited, cancel := context.WithTimeout(ctx, persistCopiesTimeout)
 	defer cancel()
-	if err := inst.Replication.PersistCopies(limited); err != nil {
-		m.env.Log.Info().Err(err).Msg("postponing the checkpoint for new databases until after the promotion")
+	err := persistCopies(limited, inst)
+	if err == nil {
+		return nil
 	}
+	repeats, walErr := repeatsCopy(ctx, inst)
+	if repeats {
+		return fmt.Errorf("the promotion must wait for a restartpoint, because a database was copied as files: %w", err)
+	}
+	m.env.Log.Info().Err(errors.Join(err, walErr)).Msg("postponing the checkpoint for new databases until after the promotion")
 	return ctx.Err()
 }

@@ -101,7 +101,7 @@ func (m *Manager) execute(
 		if err := m.sync.prepareStandby(ctx, inst.Replication.Checkpoint, a); err != nil {
 			return err
 		}
-		if err := m.persistCopies(ctx, inst); err != nil {
+		if err := m.persistCopiesBeforePromotion(ctx, inst); err != nil {
 			return err
 		}
 		return promote(ctx, inst, a, action.Admission, m.latest.Observation().Server)
