@@ -143,14 +143,19 @@ func processStat(pid int) (procfs.ProcStat, error) {
 	return proc.Stat()
 }
 
-// KillStandby kills a standby, and returns the end of the WAL in its data directory, which includes all WAL that it has
+// KillStandby kills a standby unless it has stopped, and returns the end of the WAL in its data directory, which includes all WAL that it has
 // acknowledged. It needs no process of the server to respond. last is the latest result of Probe.
 func (repl *Replication) KillStandby(ctx context.Context, last pg.Server) (pg.Timeline, pg.LSN, error) {
 	if err := repl.process.KillTree(ctx); err != nil {
 		return 0, 0, err
 	}
-	// DamagedUpTo, unless it is zero, is a position beyond a damaged record up to which the WAL is known to continue.
-	known := max(last.LSN, last.DamagedUpTo)
+	control, err := repl.dir.Control.Read(ctx)
+	if err != nil {
+		return 0, 0, fmt.Errorf("find the end of the standby's WAL: %w", err)
+	}
+	// DamagedUpTo, unless it is zero, is a position beyond a damaged record up to which the WAL is known to continue. A
+	// restartpoint since the probe may have removed the segments before its redo point.
+	known := max(last.LSN, last.DamagedUpTo, control.CheckpointRedo)
 	wal, err := repl.dir.WAL.Open(ctx, last.ReplayLSN)
 	if err != nil {
 		return 0, 0, fmt.Errorf("find the end of the standby's WAL: %w", err)

@@ -8,9 +8,11 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/control"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/standby"
 )
@@ -84,4 +86,17 @@ func (m *Manager) persistCopiesBeforePromotion(ctx context.Context, inst *instan
 	}
 	m.env.Log.Info().Err(errors.Join(err, walErr)).Msg("postponing the checkpoint for new databases until after the promotion")
 	return ctx.Err()
+}
+
+// persistCopiesBeforeKill must precede the kill of a standby. One that awaits a snapshot accepts no session, and so has
+// performed no restartpoint for the copies that it has replayed. If there is such a copy, a fast shutdown performs one.
+func (m *Manager) persistCopiesBeforeKill(ctx context.Context, inst *instance.Instance) error {
+	if !m.latest.Observation().Server.AwaitsSnapshot() {
+		return nil // its replay is stuck, and a shutdown would wait for that
+	}
+	// If the WAL cannot be read, the check before the next start reports that.
+	if repeats, _ := repeatsCopy(ctx, inst); !repeats {
+		return ctx.Err()
+	}
+	return inst.Process.Stop(ctx, guard.Fast, control.StopTimeout)
 }

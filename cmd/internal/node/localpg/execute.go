@@ -88,6 +88,9 @@ func (m *Manager) execute(
 	case nodeplan.ActKill:
 		return inst.Process.KillTree(ctx)
 	case nodeplan.ActKillStuck:
+		if err := m.persistCopiesBeforeKill(ctx, inst); err != nil {
+			return err
+		}
 		return m.control.KillStuck(ctx, inst, a)
 	case nodeplan.ActShutDown:
 		defer reportCheckpoints(ctx, inst, progress)()
