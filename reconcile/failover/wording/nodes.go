@@ -57,7 +57,9 @@ func (c *explainer) candidateReason(n state.Candidate) string {
 	case n.ManualPromotion:
 		return "it was promoted manually, and is chosen only if an operator names it and accepts data loss"
 	case n.ReceivedUpTo != 0:
-		return state.UnprovenWAL + ", because a server that ram did not control may have written it"
+		// The reports do not distinguish these causes. The node's log does.
+		return state.UnprovenWAL + ", because a server that ram did not control may have written it, or because a crash " +
+			"has damaged a new database that was copied as files"
 	case n.NeedsRewind:
 		return "it is a previous primary and must be rewound first"
 	case n.IsBystander():

@@ -100,6 +100,8 @@ func (pr *Provisioner) retainReason(a state.Assignment) (reason string, diverged
 	switch {
 	case diverged != nil:
 		reason = "it was promoted manually, and then replaced by a new clone"
+	case pr.Prover.Proof().Refutation != "" && pr.Prover.mayHaveOwnCommits(observed.Data):
+		reason = pr.Prover.Proof().Refutation + ", so it was replaced by a new clone"
 	case pr.Prover.mayHaveOwnCommits(observed.Data):
 		reason = "a server that ram did not control may have written to it, and it was replaced by a new clone"
 		diverged = pr.Prover.current.Writes

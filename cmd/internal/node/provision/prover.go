@@ -159,6 +159,10 @@ func (p *Prover) logChange(a state.Assignment, standing pg.WALStanding) {
 	case pg.WALPending:
 		p.env.Log.Info().Msg("comparing the WAL that came from another standby with the primary's")
 	case pg.WALUnproven:
+		if reason := p.current.Proof.Refutation; reason != "" {
+			p.env.Log.Warn().Str("reason", reason).Msg("this data cannot be used; the node does not count until it is cloned")
+			return
+		}
 		p.env.Log.Warn().Stringer("proven_up_to", p.current.Proof.End).
 			Msg("a server that ram did not control has run on this data; the node does not count until its WAL is proven")
 	}
