@@ -111,8 +111,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			completing[id] = true
 			continue
 		}
-		changesSource := i >= 0 && s.Kind == state.StepClone && s.From != known[i].From
-		if i < 0 || known[i].Predates(rec.Term) || changesSource {
+		if i < 0 || isDescribedWrongly(known[i], s, rec.Term) {
 			// The step is new, or its description is outdated and is replaced.
 			progress.AddSteps = append(progress.AddSteps, StepsOfRun(Plan{Steps: []Step{s}})...)
 		}
@@ -163,6 +162,22 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{}
 	}
 	return progress
+}
+
+// isDescribedWrongly reports whether the run's description of a step no longer fits the planned step s, in the current term.
+func isDescribedWrongly(known state.RunStep, s Step, term uint64) bool {
+	if known.Predates(term) {
+		return true
+	}
+	switch s.Kind {
+	case state.StepClone:
+		return s.From != known.From
+	case state.StepSync:
+		// One run can assign several sync sets. While the step only waits, the plan names the final set instead.
+		assignsSet := s.change != nil && s.change.Sync != nil
+		return assignsSet && s.Summary != known.Summary
+	}
+	return false
 }
 
 // replacingClone returns the planned clone that discards the data directory on which an unfinished step works.

@@ -276,3 +276,22 @@ func TestStepsNameTheNewPrimaryAfterAFailover(t *testing.T) {
 		t.Errorf("the step is described again: %+v", again)
 	}
 }
+
+// After a failover, one run first admits the lost node to the sync set, and then removes it.
+func TestTheSyncStepNamesTheSetThatItAssigns(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	rec, obs := *w.Record, reconciletest.Observe(t, w, "c unreadable")
+	rec.Run = run(state.StepSync.ID("a") + ":done")
+	rec.Run.Steps[0].Summary = "make commits wait for any 1 of the standbys b, c"
+	progress := planner.UpdateRun(&rec, obs, planner.Diff(rec.Spec, w.Record, obs))
+	next, err := state.Transition(&rec, state.Command{Progress: &progress})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := next.Run.Steps[0].Summary, "make commits wait for standby b"; got != want {
+		t.Errorf("the step is %q, want %q", got, want)
+	}
+	if again := planner.UpdateRun(next, obs, planner.Diff(rec.Spec, w.Record, obs)); !again.Empty() {
+		t.Errorf("the step is described again: %+v", again)
+	}
+}
