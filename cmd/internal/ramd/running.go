@@ -100,7 +100,7 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 		// With several, findDataDir returns the error that requests the flags.
 		switch running := runningIn(parent); len(running) {
 		case 0:
-			return "", r, fmt.Errorf("%w in %s: if it uses another directory, give its --data-dir", daemon.ErrNotRunning, parent)
+			return "", r, notRunningIn(parent)
 		case 1:
 			l.DataDir = running[0]
 		}
@@ -117,6 +117,16 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 			daemon.ErrNotRunning, dir, r.PID)
 	}
 	return dir, r, nil
+}
+
+// notRunningIn returns the error for a default directory below which no ramd runs. It wraps daemon.ErrNotRunning.
+func notRunningIn(parent string) error {
+	advice := "if it uses another directory, give its --data-dir"
+	// Only root looks for the ramd of the service.
+	if parent != statedir.System {
+		advice = "if it runs as a service, use sudo; " + advice
+	}
+	return fmt.Errorf("%w in %s: %s", daemon.ErrNotRunning, parent, advice)
 }
 
 // runningIn returns the data directories of the ramds that run below a directory, in the selected cluster if any.

@@ -203,3 +203,13 @@ func TestLogLevelIsSignaledAndAppliedOnce(t *testing.T) {
 		t.Errorf("the next SIGHUP would apply the level again: %v", err)
 	}
 }
+
+// The web interface shows a command for ramctrl backup open, which an operator runs in an ordinary SSH session.
+func TestOnlyOtherUsersThanRootAreAdvisedToUseSudo(t *testing.T) {
+	for parent, want := range map[string]bool{statedir.System: false, "/home/ann/.local/state/ram": true} {
+		err := notRunningIn(parent)
+		if !errors.Is(err, daemon.ErrNotRunning) || strings.Contains(err.Error(), "use sudo") != want {
+			t.Errorf("%s: got %q, want ErrNotRunning, with advice to use sudo: %t", parent, err, want)
+		}
+	}
+}

@@ -222,7 +222,7 @@ func (r Repository) commands(b api.BackupInfo, target ...string) api.RecoveryCom
 	flags := strings.Join(words, " ")
 	c := api.RecoveryCommands{
 		Restorable: true, Open: "ramctrl backup open " + flags,
-		Notes: []string{"Run backup open on a node of the cluster. It starts a private server, and changes nothing."},
+		Notes: []string{"Run backup open with sudo on a node of the cluster. It starts a private server, and changes nothing."},
 	}
 	if b.OtherSystem {
 		c.Notes = append(c.Notes, fmt.Sprintf("This data is from PostgreSQL %d, with another system identifier. "+
