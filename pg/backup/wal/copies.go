@@ -84,7 +84,7 @@ var ErrOutdatedCopy = errors.New("which recovery cannot repeat")
 // CheckCopies returns ErrOutdatedCopy if a directory has an outdated DatabaseCopy, and another error if its WAL cannot be
 // read. The directory is a clone, has been rewound, or is that of a crashed standby. Its recovery begins at start. segments
 // names the WAL from there to the latest change that its files can have, in order, and open opens one of them. A
-// standby has not yet replayed the commit of any copy from unreplayed on; other callers pass pg.MaxLSN.
+// standby has replayed no commit of a copy or a drop from unreplayed on; other callers pass pg.MaxLSN.
 //
 // Otherwise it returns the OIDs of the databases from which recovery makes lasting copies. The caller must check that the
 // server still has them, because the record of a removal follows it, and so may be beyond those segments.
@@ -104,7 +104,8 @@ func CheckCopies(
 			return nil, err
 		}
 	}
-	const end = pg.MaxLSN // a standby replays all WAL
+	// A copy whose drop has not been replayed still counts, because an operator may rescue it from a delayed standby.
+	end := unreplayed
 	if copies := f.Outdated(end); len(copies) > 0 {
 		return nil, fmt.Errorf("%s, %w", copies[0], ErrOutdatedCopy)
 	}

@@ -139,7 +139,10 @@ func CheckAfterCrash(ctx context.Context, d *datadir.Dir, check WALCheck) error 
 // CheckWhileRunning applies check to the WAL that a running server would replay if it crashed now, and returns the results
 // of check. It also returns an error if it cannot read that WAL, as when a restartpoint removes a segment meanwhile. It reads
 // all WAL since the last checkpoint or restartpoint, which can take seconds.
-func CheckWhileRunning(ctx context.Context, d *datadir.Dir, check WALCheck) ([]uint32, error) {
+//
+// replayed is the server's replay position, or zero if that is not known. The minimum recovery point then replaces it, which
+// advances just after the commit of a copy has become visible.
+func CheckWhileRunning(ctx context.Context, d *datadir.Dir, replayed pg.LSN, check WALCheck) ([]uint32, error) {
 	control, err := d.Control.Read(ctx)
 	if err != nil {
 		return nil, err
@@ -151,7 +154,8 @@ func CheckWhileRunning(ctx context.Context, d *datadir.Dir, check WALCheck) ([]u
 	if end == 0 || end < control.MinRecoveryEnd {
 		return nil, fmt.Errorf("the WAL from %s to %s is incomplete", control.CheckpointRedo, control.MinRecoveryEnd)
 	}
-	return check(control.CheckpointRedo, pg.MaxLSN, control.SystemID, segments, dir{d}.segmentOpener(ctx, filepath.Join(d.Path, "pg_wal")))
+	unreplayed := max(replayed, control.MinRecoveryEnd)
+	return check(control.CheckpointRedo, unreplayed, control.SystemID, segments, dir{d}.segmentOpener(ctx, filepath.Join(d.Path, "pg_wal")))
 }
 
 // segmentsFrom returns the names of the segments that a recovery from the control file's checkpoint would replay, and the

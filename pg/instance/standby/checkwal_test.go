@@ -298,17 +298,55 @@ func TestACrashedStandbyThatHasOnlyReceivedACopyPassesItsCheck(t *testing.T) {
 
 	copyOriginal(t, a)
 	extendOriginal(t, a)
-	end := a.SQL(t, "SELECT pg_current_wal_flush_lsn()::text")
-	pgtest.WaitFor(t, "the standby has received the WAL", func() bool {
-		return b.SQL(t, "SELECT (pg_last_wal_receive_lsn() >= '"+end+"')::text") == "true"
-	})
+	awaitReceipt(t, b, a)
+	if templates, err := standby.CheckWhileRunning(t.Context(), b.Data, 0, wal.CheckCopies); len(templates) > 0 || err != nil {
+		t.Errorf("while it runs: got the templates %v and the error %v, want neither", templates, err)
+	}
 	if err := b.Process.Stop(t.Context(), guard.Immediate, time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	if err := standby.CheckAfterCrash(t.Context(), b.Data, wal.CheckCopies); err != nil {
-		t.Errorf("got %v, want no error", err)
+		t.Errorf("after a crash: got %v, want no error", err)
 	}
 	wantRows(t, b, a, "copied")
+}
+
+// An operator keeps a delayed standby in order to rescue such a database.
+func TestADropThatAStandbyHasOnlyReceivedDoesNotHideACopy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a, b := pgtest.Pair(t)
+	stopAutovacuum(t, a, b)
+	createOriginal(t, a)
+	a.SQL(t, "CHECKPOINT")
+	b.AwaitReplay(t, a)
+	b.SQL(t, "CHECKPOINT")
+	copyOriginal(t, a)
+	a.SQL(t, "DROP DATABASE original")
+	b.AwaitReplay(t, a)
+	b.SQL(t, "SELECT pg_wal_replay_pause()")
+	a.SQL(t, "DROP DATABASE copied")
+	awaitReceipt(t, b, a)
+
+	if _, err := standby.CheckWhileRunning(t.Context(), b.Data, 0, wal.CheckCopies); !errors.Is(err, wal.ErrOutdatedCopy) {
+		t.Errorf("while it runs: got %v, want ErrOutdatedCopy", err)
+	}
+	if err := b.Process.Stop(t.Context(), guard.Immediate, time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	if err := standby.CheckAfterCrash(t.Context(), b.Data, wal.CheckCopies); !errors.Is(err, wal.ErrOutdatedCopy) {
+		t.Errorf("after a crash: got %v, want ErrOutdatedCopy", err)
+	}
+}
+
+// awaitReceipt waits until a standby has flushed the WAL that its primary has so far.
+func awaitReceipt(t *testing.T, n, primary *pgtest.Node) {
+	t.Helper()
+	end := primary.SQL(t, "SELECT pg_current_wal_flush_lsn()::text")
+	pgtest.WaitFor(t, "WAL up to "+end, func() bool {
+		return n.SQL(t, "SELECT (pg_last_wal_receive_lsn() >= '"+end+"')::text") == "true"
+	})
 }
 
 // moveWALToArchive moves the primary's WAL so far into a directory, from which the rewind of n can get it.

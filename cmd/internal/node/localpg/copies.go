@@ -8,7 +8,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/cmd/internal/node/control"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup/wal"
@@ -52,19 +51,21 @@ func newCopyCheck(log zerolog.Logger, server *local.Server, latest *local.Latest
 
 // persistCopies calls instance.Replication.PersistCopies.
 func persistCopies(ctx context.Context, inst *instance.Instance) error {
-	return inst.Replication.PersistCopies(ctx, func() (bool, error) { return repeatsCopy(ctx, inst) })
+	return inst.Replication.PersistCopies(ctx, func(replayed pg.LSN) (bool, error) { return repeatsCopy(ctx, inst, replayed) })
 }
 
-// repeatsCopy reports whether the running server would repeat the file copy of a database if it crashed now.
-func repeatsCopy(ctx context.Context, inst *instance.Instance) (bool, error) {
-	templates, err := standby.CheckWhileRunning(ctx, inst.Data, wal.CheckCopies)
+// repeatsCopy reports whether the running server would repeat the file copy of a database if it crashed now. replayed is as
+// for standby.CheckWhileRunning.
+func repeatsCopy(ctx context.Context, inst *instance.Instance, replayed pg.LSN) (bool, error) {
+	templates, err := standby.CheckWhileRunning(ctx, inst.Data, replayed, wal.CheckCopies)
 	if errors.Is(err, wal.ErrOutdatedCopy) {
 		return true, nil
 	}
 	return len(templates) > 0, err
 }
 
-// persistCopiesTimeout limits one attempt at the restartpoint before a promotion. The restartpoint continues afterwards.
+// persistCopiesTimeout limits one wait for the restartpoint before a promotion, and the time for which a shutdown before a
+// kill may make no progress. The cluster accepts no writes during either.
 const persistCopiesTimeout = 20 * time.Second
 
 // persistCopiesBeforePromotion must precede a promotion, because the copy check may not have seen the latest WAL. It returns
@@ -72,7 +73,7 @@ const persistCopiesTimeout = 20 * time.Second
 // standby. After any other failure, the copy check retries on the new primary.
 func (m *Manager) persistCopiesBeforePromotion(ctx context.Context, inst *instance.Instance) error {
 	if m.latest.Observation().Server.AwaitsSnapshot() {
-		return nil // the server accepts no connections
+		return nil // the server accepts no connections, so the copy check follows its promotion
 	}
 	limited, cancel := context.WithTimeout(ctx, persistCopiesTimeout)
 	defer cancel()
@@ -80,7 +81,7 @@ func (m *Manager) persistCopiesBeforePromotion(ctx context.Context, inst *instan
 	if err == nil {
 		return nil
 	}
-	repeats, walErr := repeatsCopy(ctx, inst)
+	repeats, walErr := repeatsCopy(ctx, inst, 0)
 	if repeats {
 		return fmt.Errorf("the promotion must wait for a restartpoint, because a database was copied as files: %w", err)
 	}
@@ -95,8 +96,8 @@ func (m *Manager) persistCopiesBeforeKill(ctx context.Context, inst *instance.In
 		return nil // its replay is stuck, and a shutdown would wait for that
 	}
 	// If the WAL cannot be read, the check before the next start reports that.
-	if repeats, _ := repeatsCopy(ctx, inst); !repeats {
+	if repeats, _ := repeatsCopy(ctx, inst, 0); !repeats {
 		return ctx.Err()
 	}
-	return inst.Process.Stop(ctx, guard.Fast, control.StopTimeout)
+	return inst.Process.Stop(ctx, guard.Fast, persistCopiesTimeout)
 }
