@@ -89,6 +89,9 @@ func rankPromised(in state.FailoverInput) *chooser {
 	case in.KeepsDisputedPrimary():
 		// Only an operator can know that the old primary's host has not returned from a snapshot.
 		c.branchOld()
+	case c.awaitsRequestedOldPrimary():
+		// The standbys may promise first, and one of them would then be chosen against the operator's request.
+		c.wait("node %s, which an operator requested, must first report the end of its WAL", old.Node)
 	case awaited != "":
 		// A switchover waits briefly for a standby in a better condition than the best one so far.
 		c.wait("%s", awaited)
@@ -100,6 +103,17 @@ func rankPromised(in state.FailoverInput) *chooser {
 		c.chooseByLease()
 	}
 	return c
+}
+
+// awaitsRequestedOldPrimary reports whether an operator has chosen the old primary's data, and the reports are about to
+// show whether that node can continue. Like any other requested node, it is awaited only until the time limit.
+func (c *chooser) awaitsRequestedOldPrimary() bool {
+	old := c.in.OldPrimary
+	isRequested := c.in.AcceptLoss && c.in.Target == old.Node
+	if !isRequested || !old.Reachable || c.timedOut() {
+		return false
+	}
+	return !old.Dead || old.WAL.State == state.WALPending
 }
 
 // chooser holds the state of one call of ChoosePrimary. Only promote and restartOld choose a node.

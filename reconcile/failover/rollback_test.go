@@ -128,3 +128,33 @@ func TestAnOperatorCanKeepADisputedPrimary(t *testing.T) {
 		t.Errorf("node a has the duty %q, want %q", got, state.DutyBranch)
 	}
 }
+
+// The standbys can promise before the agent of the old primary has shown again that its server is stopped.
+func TestAFailoverWaitsForTheDisputedPrimaryThatAnOperatorKeeps(t *testing.T) {
+	for name, delay := range map[string]func(current, earlier state.NodeView) state.NodeView{
+		"its report is late": func(_, earlier state.NodeView) state.NodeView { return earlier },
+		"it reads its WAL": func(current, _ state.NodeView) state.NodeView {
+			current.Report.WALEnd = nil
+			return current
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := afterUnwatchedRun(t, "a b c", 0x500)
+			earlier := s.obs.Nodes["a"]
+			begin := failover.BeginRequested(s.rec, state.KindFailover, "a", failover.Consent{Loss: true})
+			s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: begin})
+			s.runAgents()
+			s.obs.Nodes["a"] = delay(s.obs.Nodes["a"], earlier)
+
+			in := failover.GatherInput(s.rec, s.obs)
+			in.WaitedFor = 0
+			if d := failover.ChoosePrimary(in); d.Chosen != "" || !strings.Contains(d.Reason, "node a, which an operator requested") {
+				t.Errorf("the choice is %q, because %s; want a wait for node a", d.Chosen, d.Reason)
+			}
+			in.WaitedFor = in.WaitLimit
+			if d := failover.ChoosePrimary(in); d.Chosen != "b" {
+				t.Errorf("after the time limit, the choice is %q, because %s; want node b", d.Chosen, d.Reason)
+			}
+		})
+	}
+}
