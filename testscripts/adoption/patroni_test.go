@@ -52,7 +52,8 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		stopAsAdvised(t, c, spec, patroni.PID(name))
 		c.Until("Patroni on node "+name+" has exited", func() bool { return !patroni.Runs(name) })
 	}
-	checkImported(t, c, imported, []string{"synchronous_standby_names"}, `node "a" {`, `node "b" {`, `node "c" {`,
+	wantChanged := []string{"restart_after_crash", "synchronous_standby_names"}
+	checkImported(t, c, imported, wantChanged, `node "a" {`, `node "b" {`, `node "c" {`,
 		"health = 8008", `on_standby_loss = "degrade"`)
 	if strings.Contains(imported, "slot ") {
 		t.Error("a slot of Patroni was imported as a slot block")
@@ -155,7 +156,7 @@ func checkImported(t *testing.T, c *cluster.Cluster, imported string, changes []
 	}
 	plan := c.CtlOK("plan", file)
 	if changed := changedSettings(plan); !slices.Equal(changed, changes) {
-		t.Errorf("the plan changes the settings %q", changed)
+		t.Errorf("the plan changes the settings %q, want %q", changed, changes)
 	}
 	for _, want := range append(texts, "system_identifier = ") {
 		if !strings.Contains(strings.Join(strings.Fields(imported), " "), want) {

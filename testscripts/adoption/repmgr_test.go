@@ -30,7 +30,8 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 		stopAsAdvised(t, c, spec, repmgr.PID(name))
 		c.Until("repmgrd on node "+name+" has exited", func() bool { return !repmgr.Runs(name) })
 	}
-	checkImported(t, c, imported, nil, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`,
+	wantChanged := []string{"restart_after_crash"}
+	checkImported(t, c, imported, wantChanged, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`,
 		"Keep the repmgr packages installed")
 	c.Apply(spec)
 	c.CheckHealthy()
