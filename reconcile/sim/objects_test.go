@@ -30,6 +30,8 @@ func TestDeclaredObjectsSettleDespiteFaults(t *testing.T) {
 			must(w.Run(faultTicks, 25))
 			must(w.Recover(convergeTicks))
 			must(w.Run(10, 0))
+			// A ramd that has just started applies its assignment again, which can begin one more run.
+			must(w.Recover(convergeTicks))
 			if w.Record.Run != nil || len(w.Record.PendingObjects) > 0 {
 				t.Fatalf("run %+v, pending %q\n%s", w.Record.Run, w.Record.PendingObjects, w.Transcript(100))
 			}
