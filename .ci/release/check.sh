@@ -153,11 +153,13 @@ remove_checkout() {
   checkout=
 }
 
-# locked COMMAND... runs a short command, in one invocation at a time.
-locked() {
+# locked COMMAND... runs a short command, in one invocation at a time. Only a subshell holds the lock, because the trap
+# that removes the checkout needs that lock too, and an interruption can run it here.
+locked() (
+  exec 9>"$logs/short.lock"
   flock 9
   "$@"
-} 9>"$logs/short.lock"
+)
 
 # attempt PART runs a part, unless it has run, another invocation is running it, or the machine lacks its needs.
 attempt() {
