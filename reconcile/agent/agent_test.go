@@ -284,6 +284,39 @@ func TestANewAssignmentEndsTheBackoff(t *testing.T) {
 	})
 }
 
+// The leader assigns a clone while the data directory is unusable. If the agent still reported that afterwards, the leader
+// would replace the new clone too.
+func TestAnUnneededActionThatFailsIsNotReported(t *testing.T) {
+	clone := standby(2)
+	clone.Data.Generation++
+	for name, test := range map[string]struct {
+		next     state.Assignment
+		reported bool
+	}{
+		"the next assignment replaces the data": {clone, false},
+		"the next assignment needs the action":  {standby(2), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
+			h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1, ControlState: "in production"}
+			h.errs[nodeplan.ActRewind] = agent.Mark(agent.ErrImpossible, errors.New("it has diverged"))
+			h.failureDelay = 20 * time.Millisecond // shorter than the grace period of a canceled action
+			run(t, h, l, func(a *agent.Agent) {
+				wait(h.failureDelay / 2)
+				if got := h.actions(); !slices.Equal(got, []nodeplan.ActionKind{nodeplan.ActRewind}) {
+					t.Fatalf("the agent executed %v, want a rewind", got)
+				}
+				l.instruct(agent.Instructions{Assignment: test.next})
+				a.Assign(agent.Instructions{Assignment: test.next})
+				wait(h.failureDelay)
+				if p := a.CurrentReport().Problem; (p != nil) != test.reported {
+					t.Errorf("the agent reports %+v, want a problem: %v", p, test.reported)
+				}
+			})
+		})
+	}
+}
+
 func TestUnneededActionIsCanceled(t *testing.T) {
 	retired := standby(2)
 	retired.Duty = state.Retire()

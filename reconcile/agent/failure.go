@@ -15,23 +15,39 @@ const (
 	maxRetryDelay   = 30 * time.Second
 )
 
-// classify returns the code with which the error of an action is reported.
+// recordActionFailure records the error of an action that was executed for an assignment, unless a later assignment has
+// made the action unnecessary.
+func (a *Agent) recordActionFailure(assignment state.Assignment, action nodeplan.Action, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if nodeplan.Interrupts(assignment, a.assignment, false) {
+		// The action has failed before it was canceled. The leader would attribute the failure to the later assignment,
+		// and for example replace a new clone because the previous data was unusable.
+		return
+	}
+	a.addFailure(action, a.classify(action, err), err.Error())
+}
+
+// classify returns the code with which the error of an action is reported. The caller holds mu.
 func (a *Agent) classify(action nodeplan.Action, err error) state.Code {
 	if errors.Is(err, ErrImpossible) {
 		return state.CodeActionImpossible
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
 	if a.failure.ExhaustsRewinds(action, !errors.Is(err, ErrNoPrimary)) {
 		return state.CodeActionImpossible
 	}
 	return state.CodeActionFailed
 }
 
-// recordFailure records the failure of an action. The delay before the next attempt doubles each time.
+// recordFailure records a problem that an observation has shown.
 func (a *Agent) recordFailure(action nodeplan.Action, code state.Code, text string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.addFailure(action, code, text)
+}
+
+// addFailure records the failure of an action. The delay before the next attempt doubles each time. The caller holds mu.
+func (a *Agent) addFailure(action nodeplan.Action, code state.Code, text string) {
 	before := a.failure.Text
 	a.failure.Add(action, code, strings.Join(strings.Fields(text), " "))
 	a.retryAt = time.Now().Add(backoff.Delay(firstRetryDelay, maxRetryDelay, a.failure.Attempts-1))

@@ -44,6 +44,8 @@ type host struct {
 	errs      map[nodeplan.ActionKind]error
 	blocking  map[nodeplan.ActionKind]bool
 	durations map[nodeplan.ActionKind]time.Duration
+	// failureDelay is how long an action takes to return its error. It must be set before the agent runs.
+	failureDelay time.Duration
 	// flushDisks is agent.Config.FlushDisks.
 	flushDisks func(context.Context) error
 	// noLease makes all voters but one reject the lease.
@@ -86,6 +88,7 @@ func (h *host) Execute(ctx context.Context, a state.Assignment, action nodeplan.
 		return ctx.Err()
 	}
 	if err != nil {
+		time.Sleep(h.failureDelay)
 		return err
 	}
 	h.spendTime(action.Kind)

@@ -326,7 +326,7 @@ func (a *Agent) execute(
 	a.endAction(committed, assignment, action, failed)
 	a.SyncNow() // to observe the effects of the failed action
 	log.Warn().Err(err).Msg("an action on the local PostgreSQL failed; retrying")
-	a.recordFailure(action, a.classify(action, err), err.Error())
+	a.recordActionFailure(assignment, action, err)
 	return false
 }
 
