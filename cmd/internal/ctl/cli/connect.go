@@ -247,7 +247,7 @@ func (a *App) token() (string, error) {
 	}
 	if path == "" {
 		return "", errors.New("no token: set --token-file or RAM_TOKEN_FILE to a file with your token, or set RAM_TOKEN; " +
-			"an admin can create one with ramctrl secrets token create. On a node, run ramctrl as the ramd user, normally root")
+			"an admin can create one with ramctrl secrets token create. On a node, run ramctrl as the ramd user, normally with sudo")
 	}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrPermission) {
