@@ -268,6 +268,54 @@ func TestAFileThatIsSentDuringASwitchoverIsNotRepeated(t *testing.T) {
 	command.check(t, files...)
 }
 
+// A command has outlived the previous ramd, and has left only its mark. Some commands reject a file that they already have.
+func TestAFileThatIsSentDuringARestartIsNotRepeated(t *testing.T) {
+	files := segments(t, "1:1-3")
+	for _, rule := range []struct {
+		name   string
+		marked string
+		// cutOff and unreadable make the first step fail, in the command or in reading the archive.
+		cutOff, unreadable bool
+		want               []string
+	}{
+		{name: "it is the first of the backlog", marked: files[0], want: files[1:]},
+		{name: "an earlier file was archived after it", marked: files[1], want: []string{files[0], files[2]}},
+		{name: "the command fails for an earlier file", marked: files[2], cutOff: true, want: files[:2]},
+		{name: "the archive cannot be read at first", marked: files[0], unreadable: true, want: files[1:]},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			repo, command := newRepositoryWithBacklog(t, files), &testCommand{}
+			s := newSteppedSender(t, repo, command)
+			if err := os.MkdirAll(s.dir(), 0o700); err != nil {
+				t.Fatal(err)
+			}
+			for _, name := range []string{rule.marked, rule.marked + SentSuffix} {
+				if err := os.WriteFile(filepath.Join(s.dir(), name), nil, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			working := s.source
+			if rule.unreadable {
+				s.source = newRepositoryCache(func(context.Context) (*backup.Repository, error) {
+					return nil, errors.New("no route to host")
+				})
+			}
+			command.cut(rule.cutOff)
+			if _, err := s.step(t.Context()); (err != nil) != (rule.cutOff || rule.unreadable) {
+				t.Fatalf("the first step has returned %v", err)
+			}
+			s.source = working
+			command.cut(false)
+
+			sendBacklog(t, s)
+			command.check(t, rule.want...)
+			if _, err := os.Stat(s.dir()); !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("the sender's directory remains: %v", err)
+			}
+		})
+	}
+}
+
 func TestADamagedFileBlocksADestinationUntilItIsDeleted(t *testing.T) {
 	files, command := segments(t, "1:1-2"), &testCommand{}
 	repo := newRepositoryWithBacklog(t, files)

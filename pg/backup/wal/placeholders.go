@@ -58,7 +58,7 @@ func (s *sender) withSkipped(p position, file string, skipped []pg.Timeline) pos
 func (s *sender) sendPlaceholder(ctx context.Context) error {
 	name := s.position.Placeholders[0]
 	defer s.cleanUp(ctx)
-	if err := s.prepareDir(name); err != nil {
+	if err := s.prepareDir(); err != nil {
 		return err
 	}
 	if err := s.cfg.User.WriteFile(filepath.Join(s.dir(), name), []byte(placeholderHistory)); err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/flock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // sender sends files to one destination in the order of their names. A command receives one at a time, and a
@@ -197,7 +198,7 @@ func (s *sender) send(ctx context.Context, batch []waitingFile) (sent bool, err 
 	defer s.cleanUp(ctx)
 	s.batchLimit = 1
 	first := batch[0].name
-	if err := s.prepareDir(first); err != nil {
+	if err := s.prepareDir(); err != nil {
 		return false, fmt.Errorf("read %s from the archive: %w", first, err)
 	}
 	sizes := make([]int64, len(batch))
@@ -394,22 +395,45 @@ func (s *sender) wasSent(file string) bool {
 // cleanUp removes s.dir, unless the sender is being stopped, which leaves a command running.
 func (s *sender) cleanUp(ctx context.Context) {
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		_ = s.cfg.User.RemoveAll(s.dir()) // prepareDir reports a lasting failure
+		_ = s.removeDir() // prepareDir reports a lasting failure
 	}
 }
 
-// prepareDir makes s.dir ready for a copy of a file.
-func (s *sender) prepareDir(file string) error {
-	as := s.cfg.User
-	if s.wasSent(file) {
-		return as.RemoveAll(filepath.Join(s.dir(), file)) // the mark must stay for deliver
+// removeDir removes s.dir, except for the marks of files that are still pending. Such a mark is the only evidence that a
+// command has succeeded after the previous sender stopped. Its file need not be the next one, because files are archived
+// out of order.
+func (s *sender) removeDir() error {
+	entries, _ := s.cfg.User.ReadDir(s.dir()) // the removal reports an unreadable directory
+	var marks []string
+	for _, entry := range entries {
+		if file, isMark := strings.CutSuffix(entry.Name(), SentSuffix); isMark && s.isPending(file) {
+			marks = append(marks, filepath.Join(s.dir(), entry.Name()))
+		}
 	}
+	err := s.cfg.User.RemoveExcept(s.dir(), sysuser.Keep{Paths: marks})
+	if len(marks) > 0 && errors.Is(err, sysuser.ErrInUse) {
+		return nil
+	}
+	return err
+}
+
+// isPending reports whether a file is in the backlog, or is a placeholder that has yet to be sent.
+func (s *sender) isPending(file string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, isWaiting := s.findWaiting(file)
+	return isWaiting || slices.Contains(s.position.Placeholders, file)
+}
+
+// prepareDir makes s.dir ready for copies of files.
+func (s *sender) prepareDir() error {
+	as := s.cfg.User
 	parent := filepath.Dir(s.dir())
 	_, err := as.Lstat(parent)
 	if err != nil { // PostgreSQL creates it on demand
 		err = as.MakeDir(parent)
 	}
-	return cmp.Or(err, recreateDir(as, s.dir()), as.MakeDir(statusDir(s.dir())))
+	return cmp.Or(err, s.removeDir(), as.MakeDir(s.dir()), as.MakeDir(statusDir(s.dir())))
 }
 
 // fetch copies a file from the archive to s.dir, and returns its size. It returns ErrNotFound if the archive lacks it.
