@@ -53,14 +53,18 @@ prepare_update() {
 }
 
 # prepare_root installs an SSH server, and a user with sudo for Ansible. The machines cannot reach Debian's mirror, so
-# they get a local source with the packages that the playbook adds to the host's.
+# they get a local source with the packages that the playbook adds to the host's. The extension is the oldest of the
+# mirror, because a later one can depend on the update of PostgreSQL, which would then precede patch.yml.
 prepare_root() {
   DEBIAN_FRONTEND=noninteractive chroot "$root" sh -euc '
     apt-get -q install -y --no-install-recommends needrestart openssh-server python3-apt sudo
-    added="logrotate locales-all pgbouncer postgresql-15-repack"
-    dpkg --purge --force-depends $added
+    added="logrotate locales-all pgbouncer"
+    extension=postgresql-15-repack
+    oldest=$(apt-cache madison $extension | grep Packages | tail -n1 | cut -d"|" -f2 | tr -d " ")
+    dpkg --purge --force-depends $added $extension
     mkdir -p /srv/packages/partial
-    apt-get -q install -y --no-install-recommends --download-only -o Dir::Cache::archives=/srv/packages $added
+    apt-get -q install -y --no-install-recommends --download-only -o Dir::Cache::archives=/srv/packages \
+      $added "$extension=$oldest"
     cd /srv/packages && dpkg-scanpackages . >Packages
     rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/* /usr/sbin/policy-rc.d
     echo "deb [trusted=yes] file:/srv/packages ./" >/etc/apt/sources.list
@@ -513,6 +517,7 @@ check_patching() {
   [[ $(on c systemctl is-active pgbouncer) == inactive ]] || fail "Debian's PgBouncer runs"
   on a ramctrl apply /etc/ram/orders.hcl --auto-approve --allow-destroy >"$work/log" 2>&1 ||
     { cat "$work/log" >&2; fail "the poolers cannot be added"; }
+  [[ -z $(updated) ]] || fail "the machines '$(updated)' have installed the update of PostgreSQL before patch.yml"
   offer_update
 
   on b rm /srv/packages/postgresql.deb
