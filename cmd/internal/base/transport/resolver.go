@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// lookupWait is how long a caller waits for a lookup, counted from the start of the lookup. It is short, because a
+	// LookupWait is how long Lookup waits for a lookup, counted from the start of the lookup. It is short, because a
 	// failover may be waiting too.
-	lookupWait = 50 * time.Millisecond
+	LookupWait = 50 * time.Millisecond
 	// slowLookup is the duration after which a lookup counts as failing, even if it succeeds later.
 	slowLookup = 2 * time.Second
 	// LookupTimeout limits a lookup. It leaves the system's resolver time to try each of its servers.
@@ -61,7 +61,7 @@ func OpenResolver(log zerolog.Logger, file string) *Resolver {
 // reports whether they are the result of this lookup. The result is empty for an IP address, and for a name that has
 // never been resolved. The caller must not modify it.
 func (r *Resolver) Lookup(ctx context.Context, host string) (addrs []netip.Addr, current bool) {
-	return r.lookupWithin(ctx, host, lookupWait)
+	return r.lookupWithin(ctx, host, LookupWait)
 }
 
 func (r *Resolver) lookupWithin(ctx context.Context, host string, wait time.Duration) ([]netip.Addr, bool) {

@@ -117,7 +117,8 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 	}
 	output = output.OfNode(s.Node.Name)
 	resolver := openResolver(output.Component(logs.Daemon), dataDir)
-	s.address = localAddress(ctx, resolver, s.Node.Host)
+	own, _ := net.InterfaceAddrs() // without them, ramd listens on the name of its host
+	s.address = localAddress(ctx, resolver, s.Node.Host, own)
 	release, err := LockDataDir(dataDir, s)
 	if err != nil {
 		return err

@@ -22,15 +22,16 @@ func openResolver(log zerolog.Logger, dataDir string) *transport.Resolver {
 	return transport.OpenResolver(log, filepath.Join(dataDir, "addresses.json"))
 }
 
-// localAddress returns the address of this machine that a host name has or last had, or "" if none is known. It
-// returns a loopback address only if there is no other.
-func localAddress(ctx context.Context, resolver *transport.Resolver, host string) string {
-	addrs, _ := resolver.Lookup(ctx, host)
-	if len(addrs) == 0 {
-		return ""
+// localAddress returns the address in own that a host name has or last had, or "" if none is known. It returns a
+// loopback address only if there is no other. It waits for a slow lookup, unless the name has a saved address.
+func localAddress(ctx context.Context, resolver nameResolver, host string, own []net.Addr) string {
+	wait := transport.LookupTimeout
+	if len(resolver.Known()[host]) > 0 {
+		wait = transport.LookupWait // the lease of a running primary is not renewed meanwhile
 	}
-	own, _ := net.InterfaceAddrs()
-	addrs = slices.DeleteFunc(slices.Clone(addrs), func(addr netip.Addr) bool { return !isOneOf(addr.AsSlice(), own) })
+	resolver.Refresh(ctx, []string{host}, wait)
+	addrs := slices.Clone(resolver.Known()[host])
+	addrs = slices.DeleteFunc(addrs, func(addr netip.Addr) bool { return !isOneOf(addr.AsSlice(), own) })
 	if len(addrs) == 0 {
 		return ""
 	}

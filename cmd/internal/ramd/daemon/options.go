@@ -176,7 +176,7 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 // the lease of a running primary is not renewed meanwhile.
 const savedAddressWait = time.Second
 
-// nameResolver is the part of transport.Resolver that localNode uses.
+// nameResolver is the part of transport.Resolver that a starting ramd uses.
 type nameResolver interface {
 	Refresh(ctx context.Context, hosts []string, wait time.Duration)
 	Known() map[string][]netip.Addr
