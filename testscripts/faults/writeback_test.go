@@ -67,7 +67,8 @@ func (c *Cluster) runOnSlowDisk(suffix string, command ...string) {
 	release := c.holdRecoveries("a")
 	defer release()
 	c.CtlOK(append(command, "--detach")...)
-	c.FindProcess("a", "sleep 0.1")
+	// This is the script itself. Each of its sleep commands can end before a busy machine has listed its processes.
+	c.FindProcess("a", "/bin/sh "+filepath.Join(c.Dir("a"), "ramd")+" wal fetch --strict ")
 
 	throttle := c.HostOf("a").volume.throttle
 	c.must(throttle.limit(requestsPerSecond, 10_000_000))
