@@ -198,6 +198,9 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 		h.restoreBackup(a)
 		return ""
 	}
+	if action.Kind == nodeplan.ActRewind && d.state != pg.DirCluster {
+		return "the data directory is gone" // a fault has deleted it during the rewind
+	}
 	up, problem := w.copySource(h, a, action.Kind)
 	if problem != "" {
 		if action.Kind == nodeplan.ActRewind {
