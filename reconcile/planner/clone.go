@@ -172,6 +172,8 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		step.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
 	case assigned && current.Equal(next):
 		// The agent is carrying out this clone.
+	case d.slotMayBeDropped(n.Name):
+		step.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
 	case awaitsUpstream:
 		step.WaitingFor = fmt.Sprintf("node %s to stream", source)
 	case d.rec.AdmitRebuild(backup) != nil:

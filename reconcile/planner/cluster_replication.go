@@ -207,6 +207,14 @@ func (d *cluster) readyToClone(node string) bool {
 	return found && slot.WALStatus != "lost"
 }
 
+// slotMayBeDropped reports whether the slot that the primary has reported for a node may be gone, or about to go. That
+// happens if the node is added again just after its removal, which has dropped the slot.
+func (d *cluster) slotMayBeDropped(node string) bool {
+	current := d.rec.Assignments[d.primary.Name]
+	isOutdated := d.obs.Nodes[d.primary.Name].Report.Serial != current.Serial
+	return isOutdated || !slices.Contains(current.Slots, pg.SlotName(node))
+}
+
 // slotOf returns the replication slot that a server has for a node.
 func slotOf(server pg.Server, node string) (slot pg.Slot, found bool) {
 	byName := func(s pg.Slot, name string) int { return strings.Compare(s.Name, name) }

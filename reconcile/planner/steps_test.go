@@ -67,6 +67,34 @@ func TestAnInterruptedRewindIsFollowedByAClone(t *testing.T) {
 	t.Error("no clone is planned")
 }
 
+// A node that is added again just after its removal must not be cloned with the slot that the removal drops.
+func TestACloneWaitsForASlotThatThePrimaryKeeps(t *testing.T) {
+	for _, test := range []struct {
+		name   string
+		change func(primary *state.Assignment)
+		begins bool
+	}{
+		{"the slot stays", func(*state.Assignment) {}, true},
+		{"the primary is about to drop it", func(a *state.Assignment) { a.Slots = []string{"ram_b"} }, false},
+		{"the report precedes the primary's assignment", func(a *state.Assignment) { a.Serial += 2 }, false},
+	} {
+		w := reconciletest.ConvergedWorld(t, "a b c")
+		obs := reconciletest.Observe(t, w, "c stopped")
+		c := obs.Nodes["c"]
+		c.Report.Data.Rewinding = true
+		obs.Nodes["c"] = c
+		primary := w.Record.Assignments["a"]
+		test.change(&primary)
+		w.Record.Assignments["a"] = primary
+
+		ready := planner.ReadySteps(planner.Diff(w.Record.Spec, w.Record, obs))
+		isClone := func(s planner.Step) bool { return s.Kind == state.StepClone }
+		if begins := slices.ContainsFunc(ready, isClone); begins != test.begins {
+			t.Errorf("%s: the clone begins: %v, want %v", test.name, begins, test.begins)
+		}
+	}
+}
+
 func TestPruningIsAStepOfThePlan(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, obs := *w.Record, w.Observed()
