@@ -138,7 +138,10 @@ func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) 
 	w.contract.lossPending = w.contract.lossPending || before.Failover.AcceptLoss
 	w.acks.chosenByLease = !strict
 	w.acks.lastSet = pg.SyncNames{}
-	w.contract.consent = false
+	if kept := w.contract.keptPrimary; kept != "" && kept != e.Node {
+		w.violation("S2: %s becomes the primary, although the operator has kept %s", e.Node, kept)
+	}
+	w.contract.consent, w.contract.keptPrimary = false, ""
 	reported, _ := e.Decision.Input.Candidate(e.Node)
 	rolledBack := w.rolledBack && w.lostInTerm == before.Term && lsn(len(p.disk.wal)) < reported.LSN
 	lostData := p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0 || rolledBack

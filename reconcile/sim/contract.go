@@ -18,6 +18,8 @@ type contract struct {
 	// lossPending is set from the completion of such a failover until a primary accepts writes. If another failover begins
 	// meanwhile, ram may need the consent again.
 	lossPending bool
+	// keptPrimary is the node to which that consent is limited, because it loses no write; empty if there is no limit.
+	keptPrimary string
 }
 
 // requiredStandbys returns the number of other nodes that must confirm each write according to a spec.

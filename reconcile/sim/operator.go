@@ -75,6 +75,7 @@ func (w *World) forceFailover() {
 	interrupted := w.contract.lossPending && rec.Failover != nil
 	stuckAfterLoss := w.dataLost && (rec.Failover != nil || unusable)
 	if !stuckAfterLoss && !interrupted && !w.evidenceIsLost() && !w.proofIsLost() {
+		w.keepDisputedPrimary()
 		return
 	}
 	target := ""
@@ -91,6 +92,24 @@ func (w *World) forceFailover() {
 			w.requestFailover(h, state.KindFailover, target, true)
 		}
 	}
+}
+
+// keepDisputedPrimary follows ram's advice for a primary that has completed a crash recovery while its ramd was down,
+// and has then stopped. That leaves the same WAL as a start on a snapshot, so ram waits if no standby can take over; see
+// "Snapshots and power failures" in examples/guides/reference/failures.md. The operator knows that there was no snapshot.
+func (w *World) keepDisputedPrimary() {
+	p, leader := w.byName[w.Record.Primary], w.quorumLeader()
+	if p == nil || leader == nil || w.rolledBack {
+		return
+	}
+	if p.server != nil || p.crashedWithoutRamd != p.disk.lastStart {
+		return
+	}
+	if !failover.Expect(w.Record, leader.observed(), state.KindFailover, p.name, true).KeepsDisputedPrimary() {
+		return
+	}
+	w.contract.keptPrimary = p.name
+	w.requestFailover(leader, state.KindFailover, p.name, true)
 }
 
 // proofIsLost reports whether the primary has had a cold start, and cannot be compared with a previous primary that has

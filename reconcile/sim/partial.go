@@ -96,6 +96,9 @@ func (w *World) killBackend(h *host) {
 	if !s.recovery {
 		h.disk.controlState = "in crash recovery"
 	}
+	if !s.recovery && !h.responsive() {
+		h.crashedWithoutRamd = h.disk.lastStart
+	}
 }
 
 // crashRecoveryFor returns pg.Server.CrashRecoveryFor of a server that is not running yet.
