@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -217,8 +218,14 @@ func startsWithoutRewind(rec *state.Record, obs state.Observed, node string) boo
 	if a.KeepsOwnHistory() {
 		return true
 	}
-	// A primary whose successor has received its shutdown checkpoint has not diverged; see promoteDiverged.
-	return obs.Nodes[node].Report.Data.IsShutDownAt(a.Duty.Replay.HandedOver)
+	return hasHandedOver(obs.Nodes[node].Report.Data, a.Duty.Replay.HandedOver)
+}
+
+// hasHandedOver reports whether a previous primary ends with the shutdown checkpoint that its successor has received,
+// and so has not diverged. Unproven WAL can end at the same position, but does not start without a rewind (S11); see
+// state.NeedsRewind.
+func hasHandedOver(d pg.DataDirectory, checkpoint pg.LSN) bool {
+	return d.IsShutDownAt(checkpoint) && d.Standing != pg.WALUnproven
 }
 
 // promoteDiverged returns the command that starts decision.PromoteDiverged, the primary of an earlier term, as a
@@ -234,7 +241,7 @@ func promoteDiverged(
 	a.Serial++
 	// inherited describes the WAL with which the old primary was chosen, and the primary that it replaced then.
 	inherited := in.OldPrimary.Inherited
-	if node == inherited.Predecessor && obs.Nodes[node].Report.Data.IsShutDownAt(inherited.Shutdown) {
+	if node == inherited.Predecessor && hasHandedOver(obs.Nodes[node].Report.Data, inherited.Shutdown) {
 		// The node's successor had received its shutdown checkpoint, so the node has not diverged. It becomes an
 		// ordinary standby, which can fetch the WAL of the later timeline.
 		a.Duty.Replay.HandedOver = inherited.Shutdown

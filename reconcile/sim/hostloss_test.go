@@ -195,6 +195,25 @@ func TestAReturningPrimaryDoesNotRelyOnItsBranchedPredecessor(t *testing.T) {
 	}
 }
 
+// The predecessor's shutdown checkpoint shows nothing once it has lost the proof of its WAL with ramd's directory.
+func TestAnOperatorCanPromoteAnUnprovenPredecessor(t *testing.T) {
+	for seed := range uint64(3) {
+		w := newConverged(t, seed, "a b c(priority=0)")
+		a, b := w.byName["a"], w.byName["b"]
+		w.requestFailover(w.quorumLeader(), state.KindSwitchover, "b", false)
+		w.runUntil(t, "node b is chosen", func() bool { return w.Record.Primary == "b" })
+		w.killRamd(a) // before it learns that it is a standby
+		w.runUntil(t, "node b is promoted", func() bool { return b.server.writable() })
+		w.loseData(b)
+		w.wipeRamd(a)
+
+		noError(t, w.Recover(3000))
+		if w.Record.Primary != "a" {
+			t.Errorf("seed %d: the primary is %s, want a\n%s", seed, w.Record.Primary, w.Transcript(40))
+		}
+	}
+}
+
 func TestThePreviewOfAFailoverCountsOnThePredecessor(t *testing.T) {
 	w := losePrimaryAndSuccessor(t, 1)
 	manual := *w.Record.Spec
