@@ -70,9 +70,9 @@ type host struct {
 
 	// lostGeneration is the generation of the data directory that a fault has deleted last; zero for none.
 	lostGeneration uint64
-	// crashedWithoutRamd is the disk.lastStart of the latest primary that began a crash recovery while its ramd did not
-	// respond; zero for none.
-	crashedWithoutRamd int64
+	// unobservedCrash is the disk.lastStart of a primary that has begun a crash recovery, until ramd has observed its
+	// data and the running server again; zero for none.
+	unobservedCrash int64
 
 	parsed parsedFiles
 	ramd   *ramd

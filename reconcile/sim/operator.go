@@ -102,7 +102,7 @@ func (w *World) keepDisputedPrimary() {
 	if p == nil || leader == nil || w.rolledBack {
 		return
 	}
-	if p.server != nil || p.crashedWithoutRamd != p.disk.lastStart {
+	if p.server != nil || p.unobservedCrash != p.disk.lastStart {
 		return
 	}
 	if !failover.Expect(w.Record, leader.observed(), state.KindFailover, p.name, true).KeepsDisputedPrimary() {

@@ -95,9 +95,7 @@ func (w *World) killBackend(h *host) {
 	s.syncDefined = s.syncNames().K > 0 // the new checkpointer has the current configuration
 	if !s.recovery {
 		h.disk.controlState = "in crash recovery"
-	}
-	if !s.recovery && !h.responsive() {
-		h.crashedWithoutRamd = h.disk.lastStart
+		h.unobservedCrash = h.disk.lastStart
 	}
 }
 

@@ -145,6 +145,9 @@ func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 		}
 	}
 	files.proof = files.proof.Observe(in)
+	if l.Server.State == pg.ServerRunning {
+		h.unobservedCrash = 0
+	}
 	if a.Role() == state.RoleStandby && l.Server.State == pg.ServerRunning && l.Server.Recovery && !l.Promoting {
 		files.granted = 0
 	}

@@ -302,21 +302,23 @@ func TestWitnessFromSnapshotWithoutTheWatermarkIsReported(t *testing.T) {
 
 // A crash recovery that ramd has not observed cannot be told from a start on a snapshot.
 func TestAnOperatorKeepsAPrimaryThatHasCrashedWithoutRamd(t *testing.T) {
-	w := newConverged(t, 1, "a b c")
-	a := w.byName["a"]
-	w.loseData(w.byName["b"]) // without b, no standby is known to have every write
-	w.stopHost(w.byName["b"])
-	w.shutDownRamd(a)
-	w.killBackend(a)
-	w.runUntil(t, "a has recovered", func() bool { return a.server.writable() })
-	recovered := len(a.disk.wal)
-	w.runUntil(t, "c has later WAL", func() bool { return w.byName["c"].disk.flushed > recovered })
-	w.killServer(a)
+	for _, faults := range [][]Fault{{RamdShutsDown, BackendDies}, {BackendDies, RamdShutsDown}} {
+		w := newConverged(t, 1, "a b c")
+		a := w.byName["a"]
+		w.loseData(w.byName["b"]) // without b, no standby is known to have every write
+		w.stopHost(w.byName["b"])
+		for _, fault := range faults {
+			w.InjectFault(fault, "a")
+		}
+		w.runUntil(t, "a has recovered", func() bool { return a.server.writable() })
+		recovered := len(a.disk.wal)
+		w.runUntil(t, "c has later WAL", func() bool { return w.byName["c"].disk.flushed > recovered })
+		w.killServer(a)
 
-	if err := w.Recover(9000); err != nil {
-		t.Fatal(err)
-	}
-	if w.Record.Primary != "a" || w.Record.Term == 1 {
-		t.Errorf("the primary is %s in term %d, want a in a later term\n%s", w.Record.Primary, w.Record.Term, w.Transcript(60))
+		noError(t, w.Recover(9000))
+		if w.Record.Primary != "a" || w.Record.Term == 1 {
+			t.Errorf("%q: the primary is %s in term %d, want a in a later term\n%s", faults, w.Record.Primary, w.Record.Term,
+				w.Transcript(60))
+		}
 	}
 }
