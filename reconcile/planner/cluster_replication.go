@@ -211,7 +211,7 @@ func (d *cluster) readyToClone(node string) bool {
 // happens if the node is added again just after its removal, which has dropped the slot.
 func (d *cluster) slotMayBeDropped(node string) bool {
 	current := d.rec.Assignments[d.primary.Name]
-	isOutdated := d.obs.Nodes[d.primary.Name].Report.Serial != current.Serial
+	isOutdated := d.obs.Nodes[d.primary.Name].Freshness(current) != state.Current
 	return isOutdated || !slices.Contains(current.Slots, pg.SlotName(node))
 }
 
