@@ -322,3 +322,9 @@ func TestAnOperatorKeepsAPrimaryThatHasCrashedWithoutRamd(t *testing.T) {
 		}
 	}
 }
+
+// RefuteWAL marks the data of a node as one that only a clone can repair, as a crash after a file copy does.
+func (w *World) RefuteWAL(name string) {
+	files := &w.byName[name].proofFiles
+	files.proof = files.proof.Refute("a test has refuted it")
+}

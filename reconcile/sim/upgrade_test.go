@@ -164,6 +164,24 @@ func TestUpgradeSurvivesTheLossOfAnyHostInAnyPhase(t *testing.T) {
 	}
 }
 
+// A standby whose WAL is unproven does not start, so it never stops at the old primary's last checkpoint.
+func TestALateStandbyWithUnprovenWALIsCloned(t *testing.T) {
+	const nodes = "a b c d(priority=0)"
+	w := runningCluster(t, 1, nodes)
+	accept(t, w, withVersion(t, nodes, 18, time.Second))
+	runUntil(t, w, "the write pause", inPhase(w, "convert"))
+	w.InjectFault(sim.HostDies, "d")
+	runUntil(t, w, "the trial", inPhase(w, "trial"))
+	clones := w.Clones()
+	w.RefuteWAL("d")
+
+	upgradeEnded(t, w)
+	wantVersion(t, w, 18)
+	if got := w.Clones() - clones; got != 1 {
+		t.Errorf("got %d clones, want 1\n%s", got, w.Transcript(60))
+	}
+}
+
 func TestUpgradeSurvivesFaultsInEveryLayout(t *testing.T) {
 	for _, nodes := range upgradeLayouts {
 		t.Run(nodes, func(t *testing.T) {

@@ -103,6 +103,9 @@ func (p *planner) conversionFailure(node string) string {
 		return report.Problem.Text
 	case report.Data.State == pg.DirAbsent:
 		return "its data directory is missing"
+	case report.Data.Standing == pg.WALUnproven:
+		// Such a standby does not start (S11), and so would never reach the last checkpoint.
+		return state.UnprovenWAL
 	case local.Progress != pg.UpgradeStopped:
 		// Its checkpoint is known only once it has stopped.
 	case local.Checkpoint == 0:
