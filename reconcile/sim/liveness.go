@@ -78,7 +78,7 @@ func (w *World) cutLink(a, b *host) {
 
 // Outlast is the liveness mode. It chooses a core of nodes with which commits must resume, and repairs only these and the
 // links between them. All other faults become permanent, and the other hosts get more. It then calls RequireCommits.
-// If no node can be promoted, an operator intervenes first. MeasurePaths must have been called.
+// If no node may be promoted, an operator intervenes first. MeasurePaths must have been called.
 //
 // See https://tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
 func (w *World) Outlast() error {
@@ -99,7 +99,7 @@ func (w *World) Outlast() error {
 		}
 	}
 	w.resumeCluster()
-	if w.nothingToPromote() {
+	if w.needsOperator() {
 		if err := w.Recover(int(2 * settleTime / tick)); err != nil {
 			return err
 		}
@@ -107,13 +107,17 @@ func (w *World) Outlast() error {
 	return w.RequireCommits(names...)
 }
 
-// nothingToPromote reports whether the primary has lost its data, and no other promotable node has the data of a standby.
-// A previous primary may lack acknowledged writes, so only an operator can choose it.
-func (w *World) nothingToPromote() bool {
+// needsOperator reports whether the primary has lost its data, and only an operator may choose its successor.
+func (w *World) needsOperator() bool {
 	primary := w.byName[liveness.MonitoredNode(w.Record)]
 	if primary.disk.state == pg.DirCluster {
 		return false
 	}
+	commitsAlone := func(set state.SyncSet) bool { return set.K == 0 }
+	if w.Record.Spec.Replication.Mode == spec.ModeQuorum && slices.ContainsFunc(w.Record.Sync.All(), commitsAlone) {
+		return true // S2: the quorum was not in effect, so only the primary had every acknowledged write
+	}
+	// Without the data of a standby, only a previous primary remains, which may lack acknowledged writes.
 	return !slices.ContainsFunc(w.hosts, func(h *host) bool {
 		return h.node.Promotable() && h.disk.state == pg.DirCluster && h.disk.files.Standby
 	})
@@ -189,7 +193,7 @@ func (w *World) safetyNeedsOthers(names []string) bool {
 		return h.votes() && (h.ramd == nil || h.ramd.heartbeatLSN[primary.name] == 0)
 	}
 	for _, set := range rec.Sync.All() {
-		outside := slices.DeleteFunc(slices.Clone(set.Members), hasItsWAL)
+		outside := slices.DeleteFunc(w.withJoiningMembers(set), hasItsWAL)
 		switch {
 		case set.K == 0 && rec.Spec.Replication.Mode == spec.ModeQuorum:
 			// S2: the quorum was not in effect, so only the primary has every acknowledged write.
@@ -210,6 +214,19 @@ func (w *World) safetyNeedsOthers(names []string) bool {
 		isStandby := w.byName[n.Name].disk.files.Standby || n.Name == primary.name
 		return n.Promotable() && hasItsWAL(n.Name) && isStandby
 	})
+}
+
+// withJoiningMembers returns the members of a sync set, and the streaming standbys that the leader may add to it before
+// it learns of a new fault.
+func (w *World) withJoiningMembers(set state.SyncSet) []string {
+	names := slices.Clone(set.Members)
+	for _, h := range w.hosts {
+		mayJoin := h.isSentWAL() && w.Record.Topology().MayConfirm(h.node, w.Record.Primary)
+		if mayJoin && !slices.Contains(names, h.name) {
+			names = append(names, h.name)
+		}
+	}
+	return names
 }
 
 const (
