@@ -36,7 +36,7 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	if reason, fault := poorPaths(rec, obs, rec.Primary); reason != "" && !isExcused(rec, obs, fault, stalledFor) {
 		r := replacement{rec: rec, obs: obs, reason: reason}
 		r.rejectsLogins = fault.Rejected() && rec.Format >= state.RejectedLoginsFormat
-		if r.lastWALCanArrive(unconfirmedFor) {
+		if r.lastWALCanArrive(unconfirmedFor) && !r.needsFailover() {
 			// The standbys can still receive the WAL of a clean shutdown, so nothing need be lost.
 			return r.switchOver()
 		}
@@ -102,6 +102,17 @@ func (r replacement) lastWALCanArrive(unconfirmedFor time.Duration) bool {
 		return unconfirmedFor == 0
 	}
 	return unconfirmedFor < r.rec.Spec.Failover.Detect.Std()
+}
+
+// needsFailover reports whether a failover would lead to a better primary, although a switchover would not. The cause is
+// a standby that does not stream, which can give its promise only in a failover.
+func (r replacement) needsFailover() bool {
+	if !state.Synchronous(r.rec.Sync.All()) {
+		return false // a failover could lose acknowledged writes
+	}
+	_, bySwitchover := r.successor(state.KindSwitchover)
+	_, byFailover := r.successor(state.KindFailover)
+	return !r.isBetterPrimary(bySwitchover) && r.isBetterPrimary(byFailover)
 }
 
 // switchOver begins a switchover, unless it would find no better primary.

@@ -81,6 +81,7 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 	lostData := withView("b", func(v *state.NodeView) {
 		v.Report.Data, v.Report.Server = pg.DataDirectory{State: pg.DirAbsent}, pg.Server{State: pg.ServerStopped}
 	})
+	notStreaming := withView("c", func(v *state.NodeView) { v.Report.Server.Receiver = nil })
 	quiet := withView("a", func(v *state.NodeView) { v.QuietFor = 5 * time.Second })
 	for _, c := range []struct {
 		rule, spec string
@@ -112,6 +113,12 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 		{"new clients are rejected", "a b c", changes{noLogins}, state.KindSwitchover},
 		{"while open sessions are busy", "a b c", changes{noLogins, busy}, state.KindSwitchover},
 		{"a storm of connections delays logins", "a b c", changes{withFailedLogins("b c", "a", state.LoginHangs), busy}, stays},
+		{"the only possible successor does not stream", "a b c", changes{
+			noLogins, withReplaced("b", time.Minute, true), notStreaming,
+		}, state.KindFailover},
+		{"async: it does not stream", "a b c; async", changes{
+			noLogins, withReplaced("b", time.Minute, true), notStreaming, quiet,
+		}, stays},
 		{"only one node is rejected", "a b c", changes{withFailedLogins("b", "a", noMemory)}, stays},
 		{"the standbys reject clients too", "a b c", changes{
 			noLogins, withPaths("b", "c", state.PathSuspect), withPaths("c", "b", state.PathSuspect),

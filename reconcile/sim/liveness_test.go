@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // livenessClusters lists the specs that the seeds cycle through.
@@ -121,6 +123,20 @@ func TestANewPrimaryWithoutRamdIsReplacedIfItRejectsClients(t *testing.T) {
 			noError(t, w.RequireCommits("b", "c"))
 		})
 	}
+}
+
+// The agent of node a cannot confirm a clean shutdown, so a successor needs the promise of every standby. Node e can give
+// its promise only in a failover, because it does not stream.
+func TestAPrimaryThatRejectsClientsIsReplacedIfNoSwitchoverIsPossible(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newLivenessWorld(t, 1, "a b c d e; k=1")
+		noError(t, w.Run(500, 0)) // the leadership leaves the primary
+		primary := w.byName["a"]
+		primary.probeFault = filesUnreadable
+		w.blockPort(state.ServiceReplication, primary, w.byName["e"])
+		w.limitProcesses(primary)
+		noError(t, w.RequireCommits("b", "c", "d", "e"))
+	})
 }
 
 // Node e has received WAL that the next primary lacks, and commits need it once that primary is replaced too.
