@@ -89,8 +89,18 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 			"%s may have other WAL on its timeline", node, list)
 	default:
 		return result(state.WALUnproven, "the host of node %s has restarted, and its WAL cannot be compared with that of %s, "+
-			"which would show whether it has returned from a snapshot", node, list)
+			"which would show whether it has returned from a snapshot%s", node, list, unverifiedNote(holders))
 	}
+}
+
+// unverifiedNote explains why a holder counts as missing although its ramd responds. It is empty if there is no such holder.
+func unverifiedNote(holders []promotion.Evidence) string {
+	for _, e := range holders {
+		if e.Holder == promotion.Unverified {
+			return fmt.Sprintf(" (node %s counts as missing, because PostgreSQL may have written its WAL without ram)", e.Node)
+		}
+	}
+	return ""
 }
 
 // startsShortly reports whether a node that has not shown the end of its WAL is in a state that lasts for seconds at

@@ -94,6 +94,7 @@ func TestAPrimaryIsNotAheadByWALFromAnUnwatchedRun(t *testing.T) {
 		"a standby is missing":                   {"a b c", 0x500, edit("c", func(v *state.NodeView) { v.Reachable = false }), keep},
 		"failovers are not automatic":            {"a b c", 0x500, func(s *cluster) { s.rec.Spec.Failover.Automatic = false }, keep},
 		"an unproven standby may have more":      {"a b c", 0x300, unproven, "cannot be compared with that of b"},
+		"the reason explains that standby":       {"a b c", 0x300, unproven, "node b counts as missing, because"},
 		"async standbys end with the primary":    {"a b c", 0x900, async, "choose b"},
 		"async standbys may lack the run's rest": {"a b c", 0x500, async, keep},
 	} {

@@ -112,21 +112,27 @@ func (w *World) keepDisputedPrimary() {
 	w.requestFailover(leader, state.KindFailover, p.name, true)
 }
 
-// proofIsLost reports whether the primary has had a cold start, and cannot be compared with a previous primary that has
-// lost ramd's directory. That directory had the proof that the node wrote its WAL itself (S11), so the outage lasts until an
-// operator consents.
+// proofIsLost reports whether the primary has had a cold start, and cannot be compared with a node of which it is unknown
+// how much WAL it has received (S11). The outage then lasts until an operator consents. There are two such nodes:
+//   - a previous primary that has lost ramd's directory, which had the proof that the node wrote its WAL itself;
+//   - a standby that has run without standby.signal, and then again with it, so that it may have received all its WAL.
 func (w *World) proofIsLost() bool {
 	leader := w.quorumLeader()
 	if leader == nil {
 		return false
 	}
 	nodes := leader.observed().Nodes
-	if !nodes[w.Record.Primary].Report.ColdStart() {
+	primary := nodes[w.Record.Primary].Report
+	if !primary.ColdStart() {
 		return false
 	}
 	return slices.ContainsFunc(w.hosts, func(h *host) bool {
 		data := nodes[h.name].Report.Data
-		return h.memberships > 0 && data.HasControlFileOfPrimary() && data.ReceivedUpTo != 0
+		if data.HasControlFileOfPrimary() {
+			return h.memberships > 0 && data.ReceivedUpTo != 0
+		}
+		mayHaveMore := primary.WALEnd != nil && data.ReceivedUpTo > primary.WALEnd.LSN
+		return h.disk.hasStrayWAL && mayHaveMore
 	})
 }
 
