@@ -71,7 +71,13 @@ func (w *World) isAboutToFail(p *host) bool {
 	case p.diskFull, p.ioErrors, !w.inSpec(p):
 		return true
 	}
-	return len(s.waiting) > 0 && w.now-p.disk.wal[s.waiting[0]-1].at > stalledCommit
+	return len(s.waiting) > 0 && w.now-p.disk.wal[s.waiting[0]-1].at > w.longestTolerableCommit()
+}
+
+// longestTolerableCommit returns stalledCommit, unless the spec tolerates only a shorter stall. That limit is a lease since
+// the last confirmation, and the first commit that waits begins a little later.
+func (w *World) longestTolerableCommit() time.Duration {
+	return min(stalledCommit, w.Record.Timeouts().Lease*9/10)
 }
 
 // servesWorseThanAStandby reports whether the clients of a primary suffer from a fault that a successor does not share.
