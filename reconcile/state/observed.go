@@ -247,7 +247,8 @@ type PrimaryHealth struct {
 	// FailoverFor is the time since this leader first observed the failover in progress.
 	FailoverFor time.Duration `json:"failover_for_ns,omitempty"`
 	// PromisesRequestedFor is the time since this leader first observed that nodes are assigned to disconnect from the
-	// old primary. Unlike FailoverFor, it excludes the clean shutdown of the old primary.
+	// old primary. Unlike FailoverFor, it excludes the clean shutdown of the old primary, and begins again if a
+	// switchover becomes a failover.
 	PromisesRequestedFor time.Duration `json:"promises_requested_for_ns,omitempty"`
 	// LeasesRevokedFor is the time since a majority of the voters confirmed that they no longer renew leases for
 	// earlier terms; zero until then.

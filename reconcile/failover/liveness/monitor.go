@@ -17,6 +17,7 @@ type Monitor struct {
 
 	// The following fields describe the failover of term, which is zero while there is none.
 	term                   uint64
+	kind                   state.FailoverKind
 	since                  time.Time // when this leader first saw it
 	promisesRequestedSince time.Time // when this leader first saw promises being requested; zero before
 	revokedVoters          map[string]bool
@@ -53,6 +54,11 @@ func (m *Monitor) Health(rec *state.Record, now time.Time, sinceContact time.Dur
 		m.promisesRequestedSince = time.Time{}
 		m.leasesRevokedAt = time.Time{}
 		m.revokedVoters = map[string]bool{}
+	}
+	if m.kind != rec.Failover.Kind {
+		// A switchover that becomes a failover gives the old primary a new assignment, and its report needs time again.
+		m.kind = rec.Failover.Kind
+		m.promisesRequestedSince = time.Time{}
 	}
 	health.FailoverFor = now.Sub(m.since)
 	if m.promisesRequestedSince.IsZero() && rec.Failover.Phase != state.PhaseDrain {

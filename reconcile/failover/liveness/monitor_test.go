@@ -30,3 +30,19 @@ func TestPromiseTimeoutExcludesShutdown(t *testing.T) {
 		}
 	}
 }
+
+// The old primary gets a new assignment then. With an expired timeout, a standby would be chosen before that node has
+// reported again, even if the operator has requested it.
+func TestPromiseTimeoutBeginsAgainIfASwitchoverBecomesAFailover(t *testing.T) {
+	var m liveness.Monitor
+	begun := time.Now()
+	waitedFor := func(kind state.FailoverKind, after time.Duration) time.Duration {
+		rec := &state.Record{Term: 2, Failover: &state.Failover{Kind: kind, OldPrimary: "a"}}
+		return m.Health(rec, begun.Add(after), 0, 0).PromisesRequestedFor
+	}
+	waitedFor(state.KindSwitchover, 0)
+	waitedFor(state.KindFailover, time.Minute)
+	if got := waitedFor(state.KindFailover, time.Minute+time.Second); got != time.Second {
+		t.Errorf("promises requested for %s, want 1s", got)
+	}
+}
