@@ -76,6 +76,7 @@ func (w *World) forceFailover() {
 	stuckAfterLoss := w.dataLost && (rec.Failover != nil || unusable)
 	if !stuckAfterLoss && !interrupted && !w.evidenceIsLost() && !w.proofIsLost() {
 		w.keepDisputedPrimary()
+		w.keepUnpromotedPrimary()
 		return
 	}
 	target := ""
@@ -110,6 +111,31 @@ func (w *World) keepDisputedPrimary() {
 	}
 	w.contract.keptPrimary = p.name
 	w.requestFailover(leader, state.KindFailover, p.name, true)
+}
+
+// keepUnpromotedPrimary ends a failover that began before the node which the previous one chose was promoted, if ramd has
+// restarted on a standby whose spool was still empty. ram cannot distinguish that spool from a lost one, and so waits for
+// an operator; see examples/guides/known-issues.md. The chosen node has every acknowledged write.
+func (w *World) keepUnpromotedPrimary() {
+	rec, leader := w.Record, w.quorumLeader()
+	if rec.Failover == nil || leader == nil || w.dataLost {
+		return
+	}
+	in := failover.GatherInput(rec, leader.observed())
+	if !in.OldPrimary.PromotionNotStarted || in.WaitedFor < in.WaitLimit {
+		return
+	}
+	// No node has lost data, so only an abandoned spool can have made one incomplete since the previous choice.
+	previous := rec.Decisions[len(rec.Decisions)-1].Input
+	hasAbandonedSpool := func(n state.Candidate) bool {
+		earlier, _ := previous.Candidate(n.Node)
+		return n.CatchingUp && earlier.Promised && !earlier.CatchingUp
+	}
+	if !slices.ContainsFunc(in.Nodes, hasAbandonedSpool) {
+		return
+	}
+	w.contract.keptPrimary = in.OldPrimary.Node
+	w.requestFailover(leader, state.KindFailover, in.OldPrimary.Node, true)
 }
 
 // proofIsLost reports whether the primary has had a cold start, and cannot be compared with a node of which it is unknown
