@@ -345,7 +345,10 @@ func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) (isDistu
 	awaitedRetransmission := wasLate && probe.Retransmitted
 	isDisturbed = wasLost || isDelayed || awaitedRetransmission
 	p.disturbed = latest(append(p.disturbed, isDisturbed), lossWindow)
-	if !wasLate && !slices.Contains(latest(p.disturbed, minRun), true) {
+	// In a session, a delay can come from a loss that this host's kernel has not seen. It sees every loss of a handshake,
+	// so any other delay there is load, which must not prolong the verdict.
+	mayStillLose := wasLate && p.LogsIn
+	if !mayStillLose && !slices.Contains(latest(p.disturbed, minRun), true) {
 		p.disturbed = nil // the fault has ended
 	}
 	p.lossy = p.isLossy()

@@ -286,6 +286,30 @@ func TestLoadAndReorderingLeaveAPathGood(t *testing.T) {
 	}
 }
 
+// A witness has a probe only every three seconds, so its window of responses spans two minutes.
+func TestLoadDoesNotKeepThePathOfAWitnessLossy(t *testing.T) {
+	path := toPrimary
+	path.LogsIn = false
+	var meter readiness.Meter
+	meter.SetPaths([]readiness.Path{path}, state.Timeouts{Detect: 3 * time.Second, Lease: 9 * time.Second})
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	qualityAfter := func(probes int, took, roundTrip time.Duration) state.PathQuality {
+		for range probes {
+			due, _ := meter.TakeDue(now)
+			meter.Record(due[0], readiness.Probe{Outcome: readiness.Answered, Sent: now, Ended: now.Add(took), RoundTrip: roundTrip})
+			now = now.Add(3 * time.Second)
+		}
+		return state.Report{NetworkFacts: state.NetworkFacts{Paths: meter.Results()}}.PathTo("a", state.ServiceReplication)
+	}
+	qualityAfter(1, time.Millisecond, time.Millisecond)
+	if got := qualityAfter(6, time.Second, time.Second); got != state.PathLossy {
+		t.Fatalf("during the delay, the path is %q, want it lossy", got)
+	}
+	if got := qualityAfter(3, 200*time.Millisecond, time.Millisecond); got != state.PathGood {
+		t.Errorf("after three short round trips on a busy host, the path is %q, want it good", got)
+	}
+}
+
 func TestFailingLoginsMakeAPathPoorAlthoughItsSessionWorks(t *testing.T) {
 	m := measureProbes(time.Minute, func(c readiness.Check, at time.Duration) (readiness.Probe, time.Duration) {
 		if c.Connects && at > 0 {
