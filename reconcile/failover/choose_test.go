@@ -280,6 +280,8 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 			n.CatchingUp = true
 		case key == "removed":
 			n.Removed, n.Priority = true, 0
+		case key == "passive":
+			n.Passive, n.Priority = true, 0
 		case key == "priority":
 			n.Priority, err = strconv.Atoi(value)
 		case key == "zone":

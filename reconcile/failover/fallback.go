@@ -41,6 +41,8 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 		// Repairing the stuck standby is the better remedy, unless an operator already accepts the loss.
 		c.wait("%s; on node %s, %s; remove the cause, or start node %s", problem, c.promised[stuck].Node,
 			c.promised[stuck].WhyNeverChosen(), old)
+	case previous == "" && c.hasOnlyPassiveStandbys():
+		c.wait("%s; start node %s, or make another site active (ramctrl failover --site SITE)", problem, old)
 	case previous == "":
 		c.wait("%s; start node %s, or give another node a priority above 0", problem, old)
 	case c.expectsPromises():
@@ -52,6 +54,14 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 	default:
 		c.wait("%s; %s, or %s (ramctrl failover --accept-data-loss --to %s)", problem, c.betterRemedies(), risk, previous)
 	}
+}
+
+// hasOnlyPassiveStandbys reports whether standbys have promised, and all of them are in passive sites. No priority makes
+// such a node eligible.
+func (c *chooser) hasOnlyPassiveStandbys() bool {
+	standbys := slices.DeleteFunc(slices.Clone(c.promised), func(n state.Candidate) bool { return n.Store != nil })
+	isActive := func(n state.Candidate) bool { return !n.Passive }
+	return len(standbys) > 0 && !slices.ContainsFunc(standbys, isActive)
 }
 
 // betterRemedies returns the operator's actions that lose less than the promotion of a previous primary.

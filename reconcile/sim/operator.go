@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -88,11 +89,31 @@ func (w *World) forceFailover() {
 			target = h.name
 		}
 	}
+	target = cmp.Or(w.lastCopyInPassiveSite(), target)
 	for _, h := range w.hosts {
 		if h.responsive() && h.ramd.leadership != nil {
 			w.requestFailover(h, state.KindFailover, target, true)
 		}
 	}
+}
+
+// lastCopyInPassiveSite returns a promotable node of a passive site that has the cluster's data, if no node of the active
+// site has any. Otherwise it returns "". ram never changes the active site by itself.
+func (w *World) lastCopyInPassiveSite() (node string) {
+	rec := w.Record
+	for _, n := range rec.DataNodes() {
+		h := w.byName[n.Name]
+		if h.disk.state != pg.DirCluster || h.lacksRestoredData(rec) {
+			continue
+		}
+		if !rec.Passive(n.Name) {
+			return ""
+		}
+		if n.Promotable() {
+			node = n.Name
+		}
+	}
+	return node
 }
 
 // keepDisputedPrimary follows ram's advice for a primary that has completed a crash recovery while its ramd was down,
