@@ -66,7 +66,7 @@ func (c choice) explain(err error) error {
 	case c.target.Kind == recovery.TargetTime && !isEarly(err):
 		// PostgreSQL stops only at a commit after the time, and an idle cluster has none.
 		return fmt.Errorf("the archive has no commit after the target; if the cluster has been idle since, omit the target, "+
-			"or else run ramctrl backup point: %w", err)
+			"or else run ramctrl backup point NAME, and try again (%w)", err)
 	case c.target.Kind == recovery.TargetName:
 		return fmt.Errorf("no restore point of that name follows backup %s; check the name, or choose an earlier --backup: %w",
 			c.entry.ID, err)
