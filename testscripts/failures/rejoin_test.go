@@ -133,3 +133,42 @@ func TestCascadingStandbyIsComparedWithThePrimary(t *testing.T) {
 		}
 	})
 }
+
+// pg_ctl restart repeats the command line with which ram has started the server. Without a stored proof, that command line
+// is the only evidence of who has run a server.
+func TestStandbyRestartedAsAPrimaryAndWithoutAStoredProof(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes)
+
+	c.Part("the loss of the proof alone needs no clone", func(t *testing.T) {
+		stopNode(t, c, "b")
+		c.WipeRamd("b")
+		c.Start("b")
+		c.CheckHealthy()
+		wantClones(t, c, "b", 1)
+	})
+	c.Part("its own commits cause a clone, and its data directory is kept", func(t *testing.T) {
+		c.Stop("b")
+		signal, hidden := filepath.Join(c.DataDir("b"), "standby.signal"), filepath.Join(c.Dir("b"), "standby.signal")
+		restartAfterMoving := func(from, to string) {
+			if err := os.Rename(from, to); err != nil {
+				t.Fatal(err)
+			}
+			c.PgCtl("b", "restart", "-w")
+		}
+		restartAfterMoving(signal, hidden)
+		c.Psql("b", "SET synchronous_commit = local; CREATE TABLE own AS SELECT generate_series(1, 10000)")
+		restartAfterMoving(hidden, signal)
+		c.WipeRamd("b")
+		before := c.LastEvent()
+		c.Start("b")
+		c.AwaitEvent(before, "clone node b", "a server that ram did not control")
+		c.CheckHealthy()
+		if got := c.Query("b", "SELECT (to_regclass('own') IS NULL)::text")[0]; got != "true" {
+			t.Error("node b still has its own table")
+		}
+		if kept := c.KeptData("b"); len(kept) != 1 {
+			t.Errorf("node b keeps the data directories %v, want one", kept)
+		}
+	})
+}

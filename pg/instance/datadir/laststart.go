@@ -26,7 +26,7 @@ func (d *Dir) LastStart() (int64, error) {
 }
 
 // LastCommandLine returns the command line of that postmaster, or an empty string if it cannot be read. pg_ctl restart
-// repeats the command line of the previous postmaster.
+// repeats the command line of the previous postmaster, but without any quotes within its arguments.
 func (d *Dir) LastCommandLine() string {
 	text, _, _ := d.User.ReadFile(filepath.Join(d.Path, optionsFile))
 	return string(text)

@@ -82,7 +82,7 @@ type Host struct {
 }
 
 // Initial returns the Proof for a data directory that has none, because it is new or an earlier ram has managed it.
-// startedByRam is whether the command line of the latest postmaster is ram's.
+// startedByRam is whether ram has started the latest postmaster, according to its command line.
 func Initial(h Host, startedByRam bool) Proof {
 	if startedByRam {
 		return Proof{Start: h.Start}
