@@ -20,8 +20,8 @@ const (
 	// ActRevertUpgrade puts the old data directory back in place, and removes the new one, which no server has used.
 	ActRevertUpgrade ActionKind = "revert-upgrade"
 	// ActSetAside renames a data directory that does not belong to the cluster's current system, so that the node can
-	// be cloned. A directory of the old system is kept until ActCleanUpUpgrade. A directory of the new system is kept
-	// permanently (S7).
+	// be cloned. A directory of the old system is kept until ActCleanUpUpgrade. A directory of the new system, or one
+	// with unproven WAL, is kept permanently (S7).
 	ActSetAside ActionKind = "set-aside"
 	// ActCleanUpUpgrade removes the old data directory and the bundle.
 	ActCleanUpUpgrade ActionKind = "clean-up-upgrade"

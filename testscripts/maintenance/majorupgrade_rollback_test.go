@@ -164,3 +164,32 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 		c.CheckHealthy()
 	})
 }
+
+// The data directory of the old version is usually deleted. This one has commits that exist nowhere else (S7).
+func TestMajorUpgradeKeepsAFallbackThatHasRunWithoutRam(t *testing.T) {
+	t.Parallel()
+	old, next := cluster.ThreeNodes.OnMajor(t, 17), cluster.ThreeNodes.OnMajor(t, 18)
+	c := cluster.NewHealthy(t, old)
+	cluster.CheckContains(t, c.Apply(next.String()).String(), "standby c stays on PostgreSQL 17")
+	if r := c.StopPostgres("c"); r.Code != 0 {
+		t.Fatalf("ramd stop --postgres: %s", r)
+	}
+	if err := os.Remove(filepath.Join(c.DataDir("c"), "standby.signal")); err != nil {
+		t.Fatal(err)
+	}
+	c.PgCtl("c", "start", "-w", "-p", filepath.Join(old.BinDir, "postgres"), "-o", "-k "+filepath.Join(c.StateDir("c"), "run"))
+	c.Psql("c", "SET synchronous_commit = local; SET default_transaction_read_only = off; CREATE TABLE own AS SELECT 1")
+	c.PgCtl("c", "stop", "-w")
+	c.Start("c")
+
+	finalizeUpgrade(c)
+	c.CheckHealthy()
+	checkServerVersion(t, c, "18", cluster.ABC...)
+	kept := c.KeptData("c")
+	if len(kept) != 1 {
+		t.Fatalf("node c keeps the data directories %v, want one", kept)
+	}
+	if version, _ := os.ReadFile(kept[0]); string(version) != "17\n" {
+		t.Errorf("the kept directory has the version %q, want 17", version)
+	}
+}

@@ -133,12 +133,12 @@ func (h *Host) SetAside(attempt uint64) error {
 	})
 }
 
-// Abandon leaves the host without a data directory, so that it can be cloned with the old major version, which is the
-// argument from. A directory of any other major version is kept permanently, as by datadir.KeptStore.Retire, because
-// it may have writes that exist nowhere else (S7). The directory of the old version is removed if it has been moved
-// away. Abandon returns datadir.ErrRunning if a server is running.
-func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
-	if version := datadir.VersionOf(h.dir.User, h.dir.Path); version != 0 && version != from {
+// Abandon leaves the host without a data directory, so that it can be cloned with the major version that the cluster now
+// runs, which is the argument current. A directory of any other major version is kept permanently, as by
+// datadir.KeptStore.Retire, because it may have writes that exist nowhere else (S7). The directory of the old version is
+// removed if it has been moved away. Abandon returns datadir.ErrRunning if a server is running.
+func (h *Host) Abandon(ctx context.Context, current int, reason string) error {
+	if version := datadir.VersionOf(h.dir.User, h.dir.Path); version != 0 && version != current {
 		if err := h.dir.Change(h.dir.Staging.SaveLayout); err != nil {
 			return err
 		}

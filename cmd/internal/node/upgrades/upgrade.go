@@ -89,10 +89,14 @@ func (u *Upgrader) Execute(
 	if err := inst.History.ForgetTimelines(); err != nil {
 		return err
 	}
-	if task.Stage != state.UpgradeRevert {
-		return host.SetAside(task.Attempt)
+	if task.Stage == state.UpgradeRevert {
+		return host.Abandon(ctx, task.From.Version, fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back", task.To.Version))
 	}
-	return host.Abandon(ctx, task.From.Version, fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back", task.To.Version))
+	if u.latest.Observation().Data.Standing == pg.WALUnproven {
+		// A directory of the old version may have unique writes too, if a server has run on it without ram (S11).
+		return host.Abandon(ctx, task.To.Version, state.UnprovenWAL)
+	}
+	return host.SetAside(task.Attempt)
 }
 
 // convert upgrades the data directory of a stopped primary or standby. The primary runs pg_upgrade (ActUpgrade). A
