@@ -160,9 +160,10 @@ func (w *World) keepUnpromotedPrimary() {
 }
 
 // proofIsLost reports whether the primary has had a cold start, and cannot be compared with a node of which it is unknown
-// how much WAL it has received (S11). The outage then lasts until an operator consents. There are two such nodes:
+// how much WAL it has received (S11). The outage then lasts until an operator consents. These are the cases:
 //   - a previous primary that has lost ramd's directory, which had the proof that the node wrote its WAL itself;
-//   - a standby that has run without standby.signal, and then again with it, so that it may have received all its WAL.
+//   - a standby that has run without standby.signal, and then again with it, so that it may have received all its WAL;
+//   - a standby that has run without that file, and has received WAL which the primary wrote while ram did not observe it.
 func (w *World) proofIsLost() bool {
 	leader := w.quorumLeader()
 	if leader == nil {
@@ -175,6 +176,9 @@ func (w *World) proofIsLost() bool {
 	}
 	return slices.ContainsFunc(w.hosts, func(h *host) bool {
 		data := nodes[h.name].Report.Data
+		if h.disk.hasStrayWAL && primary.UnwatchedRun.MayHide(data.ReceivedUpTo) {
+			return true
+		}
 		if data.HasControlFileOfPrimary() {
 			return h.memberships > 0 && data.ReceivedUpTo != 0
 		}

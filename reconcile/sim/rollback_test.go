@@ -328,3 +328,22 @@ func (w *World) RefuteWAL(name string) {
 	files := &w.byName[name].proofFiles
 	files.proof = files.proof.Refute("a test has refuted it")
 }
+
+// A standby with WAL of its own cannot show that the primary has lost none, so some of these clusters need an operator.
+func TestAPowerFailureAfterAStandbyHasRunAlone(t *testing.T) {
+	for seed := range Seeds(t, 8) {
+		w := newConverged(t, seed, "a b c(witness)")
+		noError(t, w.Run(100, 0))
+		if seed%2 == 1 {
+			// The primary recovers from a crash while its ramd is down.
+			w.InjectFault(RamdDies, "a")
+			w.killBackend(w.byName["a"])
+			noError(t, w.Run(150, 0))
+		}
+		w.runWithoutSignal(w.byName["b"])
+		w.crashHosts("a", "b", "c")
+		if err := w.Recover(3000); err != nil {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+	}
+}
