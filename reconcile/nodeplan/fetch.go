@@ -49,6 +49,12 @@ func WithholdsWAL(a state.Assignment, host HostState, paused bool) bool {
 	return isBeingRead || host.UnwatchedRun != pg.UnwatchedRun{}
 }
 
+// AwaitsRestoredData reports whether a restore is about to replace the data directory with a staged copy. The WAL in that
+// directory is then not the primary's, and must not be archived: it may come from a server that ram did not control.
+func AwaitsRestoredData(a state.Assignment, d pg.DataDirectory) bool {
+	return a.Data.Source.Kind == state.FromStaged && d.Generation < a.Data.Generation
+}
+
 // LacksStream reports whether a server runs as a standby, and needs WAL that it does not receive.
 func LacksStream(a state.Assignment, s pg.Server) bool {
 	if s.State == pg.ServerStarting {

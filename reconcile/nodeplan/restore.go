@@ -11,7 +11,7 @@ func restoreCluster(a state.Assignment, host HostState) (action Action, decided 
 	const replaced = "the restore of the cluster is committed"
 	// A node swaps if the committed restore has a staged copy for it, which is not its data directory yet. A fenced
 	// primary only has to stay stopped.
-	swaps := a.Data.Source.Kind == state.FromStaged && host.Data.Generation < a.Data.Generation
+	swaps := AwaitsRestoredData(a, host.Data)
 	stopped := host.Server.State == pg.ServerStopped
 	switch {
 	case !swaps && !a.Fenced():

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -36,6 +37,8 @@ func (w *World) runArchiver(h *host) {
 		return
 	}
 	switch {
+	case nodeplan.AwaitsRestoredData(a, d.dataDirectory()):
+		// The WAL is that of the directory which the restore replaces.
 	case a.Fenced() && d.controlState == "shut down":
 		w.archive(h, d.flushed)
 	case h.server.writable() && w.soon(20):

@@ -186,6 +186,22 @@ func TestARestoreCanBeCanceledUntilItsCommit(t *testing.T) {
 	}
 }
 
+// Until the activation, the new primary has its old directory, with the WAL of a server that ram did not control.
+func TestARestoreArchivesNoWALOfTheReplacedDirectory(t *testing.T) {
+	for seed := range uint64(12) {
+		w := restoring(t, seed, restore.Request{Source: backupEnd, Node: "b"})
+		w.InjectFault(sim.RunsAlone, "b")
+		w.InjectFault(sim.PortBlocked, "a") // node b cannot be cloned before the commit
+		w.InjectFault(sim.RamdStarts, "b")
+		if err := w.Run(500, 0); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		if err := w.Recover(convergeTicks); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+}
+
 func TestAFailedRestoreChangesNoAssignment(t *testing.T) {
 	w := restoring(t, 1, restore.Request{Source: state.RestoreSource{Target: state.RecoveryTarget{LSN: 1 << 40}}})
 	before := w.AssignmentsIssued()

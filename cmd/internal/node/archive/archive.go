@@ -170,6 +170,9 @@ func (ar *Archive) role() wal.Role {
 	case isPrimary && ar.withheld.Load():
 		// The WAL may not be the cluster's. The agent stops a server that runs on it, which archiving must not delay.
 		return wal.Stopping
+	case isPrimary && nodeplan.AwaitsRestoredData(a, ar.latest.Observation().Data):
+		// The assignment is for the restored data, and the WAL is still that of the directory which it replaces.
+		return wal.Stopping
 	case ar.finishing.Load():
 		// Finish archives the WAL that a primary has left when it stopped together with ramd, and needs no lease.
 		return wal.Primary
