@@ -19,10 +19,12 @@ const (
 	ActLink ActionKind = "link"
 	// ActRevertUpgrade puts the old data directory back in place, and removes the new one, which no server has used.
 	ActRevertUpgrade ActionKind = "revert-upgrade"
-	// ActSetAside renames a data directory that does not belong to the cluster's current system, so that the node can
-	// be cloned. A directory of the old system is kept until ActCleanUpUpgrade. A directory of the new system, or one
-	// with unproven WAL, is kept permanently (S7).
+	// ActSetAside renames a data directory of the old system, so that the node can be cloned. ActCleanUpUpgrade deletes
+	// that directory.
 	ActSetAside ActionKind = "set-aside"
+	// ActRetireSystem is like ActSetAside, for a directory of either system that may have writes which exist nowhere
+	// else. That directory is kept permanently (S7).
+	ActRetireSystem ActionKind = "retire-system"
 	// ActCleanUpUpgrade removes the old data directory and the bundle.
 	ActCleanUpUpgrade ActionKind = "clean-up-upgrade"
 )
@@ -88,10 +90,14 @@ func convert(a state.Assignment, host HostState) (next Action, decided bool) {
 
 // leaveOldSystem returns the next action that removes the old system from a host.
 func leaveOldSystem(a state.Assignment, host HostState) Action {
+	hasOldSystem := host.Data.State == pg.DirCluster && host.Data.SystemID == a.Upgrade().From.ID
 	switch {
 	case host.Upgrade.Progress == pg.UpgradeIncomplete:
 		return whenStopped(host, ActRevertUpgrade, "the new data directory is incomplete")
-	case host.Data.State == pg.DirCluster && host.Data.SystemID == a.Upgrade().From.ID:
+	case hasOldSystem && host.Data.Standing == pg.WALUnproven:
+		// A server that has run on this directory without ram may have committed (S11).
+		return whenStopped(host, ActRetireSystem, state.UnprovenWAL)
+	case hasOldSystem:
 		return whenStopped(host, ActSetAside, "its data could not be upgraded, so the node is cloned")
 	case a.Upgrade().Stage == state.UpgradeCleanUp && host.Upgrade.Progress != "" && host.Server.State == pg.ServerRunning:
 		return upgradeAction(ActCleanUpUpgrade, "the upgrade has been finalized")
@@ -106,7 +112,7 @@ func leaveNewSystem(a state.Assignment, host HostState) Action {
 	switch {
 	case local.Started, local.Progress == pg.UpgradeSetAside, upgraded && local.Progress == "":
 		// The host has no old directory to which it could return; see pg.LocalUpgrade.Started.
-		return whenStopped(host, ActSetAside, "the upgrade is rolled back, so the node is cloned")
+		return whenStopped(host, ActRetireSystem, "the upgrade is rolled back, so the node is cloned")
 	case local.Progress != "":
 		return whenStopped(host, ActRevertUpgrade, "the upgrade is rolled back")
 	}

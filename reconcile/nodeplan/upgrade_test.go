@@ -51,3 +51,26 @@ func TestAStandbyLinksOnlyAtTheLastCheckpointOfThePrimary(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUpgradeKeepsADirectoryThatMayHaveUniqueWrites(t *testing.T) {
+	const oldSystem, newSystem = 7, 8
+	for _, c := range []struct {
+		name     string
+		stage    state.UpgradeStage
+		system   pg.SystemID
+		standing pg.WALStanding
+		want     nodeplan.ActionKind
+	}{
+		{"a standby that was not linked", state.UpgradeKeep, oldSystem, pg.WALProven, nodeplan.ActSetAside},
+		{"a standby that has run without ram", state.UpgradeKeep, oldSystem, pg.WALUnproven, nodeplan.ActRetireSystem},
+		{"the fallback", state.UpgradeCleanUp, oldSystem, pg.WALProven, nodeplan.ActSetAside},
+		{"a fallback that has run without ram", state.UpgradeCleanUp, oldSystem, pg.WALUnproven, nodeplan.ActRetireSystem},
+		{"the new system after a rollback", state.UpgradeRevert, newSystem, pg.WALProven, nodeplan.ActRetireSystem},
+	} {
+		a, host := stoppedForUpgrade(c.stage, c.system, pg.LocalUpgrade{})
+		host.Data.Standing = c.standing
+		if got := nodeplan.NextAction(a, host); got.Kind != c.want {
+			t.Errorf("%s: %+v, want %q", c.name, got, c.want)
+		}
+	}
+}

@@ -77,7 +77,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		h.executeStart(a)
 	case nodeplan.ActStopForUpgrade:
 		h.stopForUpgrade(a.Upgrade())
-	case nodeplan.ActRevertUpgrade, nodeplan.ActSetAside, nodeplan.ActCleanUpUpgrade:
+	case nodeplan.ActRevertUpgrade, nodeplan.ActSetAside, nodeplan.ActRetireSystem, nodeplan.ActCleanUpUpgrade:
 		h.undoUpgrade(a.Upgrade(), action.Kind)
 	case nodeplan.ActStop:
 		s.stoppedAt = w.now + w.delay(1, 5)

@@ -193,9 +193,9 @@ func (h *host) undoUpgrade(task *state.UpgradeTask, kind nodeplan.ActionKind) {
 		h.disk = u.old
 	case kind == nodeplan.ActSetAside:
 		h.disk = disk{}
-		if task.Stage != state.UpgradeRevert {
-			h.upgrade.Attempt, h.upgrade.Progress = task.Attempt, pg.UpgradeSetAside
-		}
+		h.upgrade.Attempt, h.upgrade.Progress = task.Attempt, pg.UpgradeSetAside
+	case kind == nodeplan.ActRetireSystem:
+		h.disk = disk{}
 	}
 }
 

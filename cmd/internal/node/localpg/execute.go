@@ -38,7 +38,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 		m.latest.SetStopping(true)
 		defer m.latest.SetStopping(false)
 	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside,
-		nodeplan.ActActivate, nodeplan.ActMoveWAL:
+		nodeplan.ActRetireSystem, nodeplan.ActActivate, nodeplan.ActMoveWAL:
 		// These actions create or remove the old data directories and WAL that reports list.
 		defer m.kept.list.Refresh(ctx)
 	}
@@ -122,7 +122,7 @@ func (m *Manager) execute(
 	case nodeplan.ActRetireData:
 		return m.retireData(ctx, inst, action.Reason)
 	case nodeplan.ActStopForUpgrade, nodeplan.ActUpgrade, nodeplan.ActLink, nodeplan.ActRevertUpgrade, nodeplan.ActSetAside,
-		nodeplan.ActCleanUpUpgrade:
+		nodeplan.ActRetireSystem, nodeplan.ActCleanUpUpgrade:
 		return m.Upgrades.Execute(ctx, inst, a, action.Kind)
 	case nodeplan.ActDeleteReplaced:
 		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.WALToKeep(ctx, a)), m.data.RemovePreviousData(inst, a))

@@ -84,19 +84,17 @@ func (u *Upgrader) Execute(
 	case nodeplan.ActCleanUpUpgrade:
 		return host.CleanUp()
 	}
-	// The remaining action is ActSetAside, which moves the data directory away so that the node can be cloned. After a
-	// rollback, a directory of the new version is kept permanently, because it may have unique writes (S7).
+	// The remaining actions move the data directory away, so that the node can be cloned.
 	if err := inst.History.ForgetTimelines(); err != nil {
 		return err
+	}
+	if kind == nodeplan.ActSetAside {
+		return host.SetAside(task.Attempt)
 	}
 	if task.Stage == state.UpgradeRevert {
 		return host.Abandon(ctx, task.From.Version, fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back", task.To.Version))
 	}
-	if u.latest.Observation().Data.Standing == pg.WALUnproven {
-		// A directory of the old version may have unique writes too, if a server has run on it without ram (S11).
-		return host.Abandon(ctx, task.To.Version, state.UnprovenWAL)
-	}
-	return host.SetAside(task.Attempt)
+	return host.Abandon(ctx, task.To.Version, state.UnprovenWAL)
 }
 
 // convert upgrades the data directory of a stopped primary or standby. The primary runs pg_upgrade (ActUpgrade). A
