@@ -132,7 +132,7 @@ func (p *Process) guardConfig(o StartOptions) guard.Config {
 	maps.Copy(settings, o.Args)
 	settings["port"] = strconv.Itoa(p.cfg.Port)
 	socketDirs := append([]string{p.SocketDir()}, o.SocketDirs...)
-	// The quotes of the list also distinguish this start from a pg_ctl restart; see datadir.Dir.LastCommandLine.
+	// The quotes of the list also distinguish this start from a pg_ctl restart; see datadir.Dir.LastStartKeptQuotes.
 	settings["unix_socket_directories"] = pg.JoinList(socketDirs)
 	var sockets []string
 	for _, dir := range socketDirs {

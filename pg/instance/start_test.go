@@ -18,6 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/history"
+	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
@@ -500,5 +501,34 @@ func TestOnlyAStandbyLosesTheConflictSlot(t *testing.T) {
 		if got := n.MustStart(t).SQL(t, slots); got != step.want {
 			t.Errorf("%s: got the slots %q, want %q", step.rule, got, step.want)
 		}
+	}
+}
+
+func TestRestartByPgCtlDiffersFromAStartByRam(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	t.Parallel()
+	n := pgtest.NewPrimary(t)
+	if err := n.Process.Start(t.Context(), instance.StartOptions{Args: map[string]string{"ram.started": "1"}}); err != nil {
+		t.Fatal(err)
+	}
+	n.MustStop(t)
+	if !n.Data.LastStartKeptQuotes() {
+		t.Errorf("LastStartKeptQuotes is false after ram's start with %s", n.Data.LastCommandLine())
+	}
+
+	for _, mode := range []string{"restart", "stop"} {
+		args := []string{mode, "--pgdata", n.DataDir(), "--log", filepath.Join(n.DataDir(), "pg_ctl.log")}
+		if err := n.Data.Run(t.Context(), program.Command{Program: "pg_ctl", Args: args, LeavesProcesses: true}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	line := n.Data.LastCommandLine()
+	if !strings.Contains(line, "ram.started=1") {
+		t.Errorf("pg_ctl has not repeated ram's options: %s", line)
+	}
+	if n.Data.LastStartKeptQuotes() {
+		t.Errorf("LastStartKeptQuotes is true after pg_ctl's start with %s", line)
 	}
 }

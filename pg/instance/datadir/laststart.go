@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strings"
 )
 
 // optionsFile is written by every postmaster when it starts. pg_basebackup and pg_rewind leave none. See
@@ -26,10 +27,16 @@ func (d *Dir) LastStart() (int64, error) {
 }
 
 // LastCommandLine returns the command line of that postmaster, or an empty string if it cannot be read. pg_ctl restart
-// repeats the command line of the previous postmaster, but without any quotes within its arguments.
+// repeats the options of the previous postmaster.
 func (d *Dir) LastCommandLine() string {
 	text, _, _ := d.User.ReadFile(filepath.Join(d.Path, optionsFile))
 	return string(text)
+}
+
+// LastStartKeptQuotes reports whether that command line has a quoted list of socket directories, which every version of ram
+// passes. pg_ctl restart loses the quotes, because it passes the options through a shell.
+func (d *Dir) LastStartKeptQuotes() bool {
+	return strings.Contains(d.LastCommandLine(), `unix_socket_directories="`)
 }
 
 // FlushLastStart tries to make the result of LastStart survive a power failure, because PostgreSQL does not flush the

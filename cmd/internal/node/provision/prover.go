@@ -169,12 +169,10 @@ func (p *Prover) logChange(a state.Assignment, standing pg.WALStanding) {
 }
 
 // startedByRam reports whether ram has started the latest postmaster.
-//
-// pg_ctl restart repeats ram's options, but passes them through a shell. The shell removes the quotes that every version of
-// ram puts around the directories of the sockets.
 func startedByRam(inst *instance.Instance) bool {
-	line := inst.Data.LastCommandLine()
-	return strings.Contains(line, pgconf.StartedSetting+"=") && strings.Contains(line, pgconf.SocketDirsSetting+`="`)
+	hasRamOptions := strings.Contains(inst.Data.LastCommandLine(), pgconf.StartedSetting+"=")
+	// pg_ctl restart repeats ram's options, but not their quotes.
+	return hasRamOptions && inst.Data.LastStartKeptQuotes()
 }
 
 // AnnounceStart must precede each attempt of ramd to start the server, and RecordStart must follow it. An observation
