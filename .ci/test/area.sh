@@ -92,6 +92,8 @@ area_versions() {
     return
   fi
   RUN='' .ci/test/versions.sh
+  # Each commit tests the oldest and the newest version. These lie between them.
+  [[ ${RAM_TEST_NIGHTLY:-} ]] || return 0
   # No release of Debian has PostgreSQL 14, which pgx no longer tests.
   postgres=$(.ci/install/postgres.sh 14.23)
   [[ ! $postgres ]] || RAM_TEST_BINDIR=$postgres runtests -strict -tests -- "${flags[@]}" \
@@ -105,7 +107,8 @@ area_versions() {
 area_caches() {
   set +e
   export GOGC=400
-  for release in $(tail -n +2 .ci/released/tag); do
+  # The first line is a comment, and TestRollingUpgrade needs the older releases only nightly.
+  for release in $(sed -n 2,3p .ci/released/tag); do
     checkout=$(mktemp -d) || continue
     git -c safe.directory='*' --git-dir=.git archive "$release" | tar -x -C "$checkout" &&
       go -C "$checkout" build ./cmd/ramd ./cmd/ramctrl

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs the tests that pg/DESIGN.md names under "Dependencies on internals" on the given major versions of PostgreSQL.
-# The default is version 16, which no other test of a commit uses. make release-check covers all.
+# The default is version 16, which few other tests use. make release-check covers all.
 #
 # Only the tests below pg run, which need neither a cluster nor PgBouncer.
 set -euo pipefail

@@ -83,6 +83,7 @@ func TestAdoptionRestoresOriginalConfigurationIfStartFails(t *testing.T) {
 }
 
 func TestLargeWALSegments(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.New(t, cluster.ThreeNodes.WithDefaults().String())
 	c.InitUnmanaged("a")

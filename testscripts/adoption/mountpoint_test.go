@@ -9,10 +9,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestAnAdoptedMountPointMovesIntoItself(t *testing.T) {
+	testenv.Nightly(t)
 	cluster.NeedRoot(t)
 	t.Parallel()
 	s := cluster.Spec{Nodes: []string{"a", "b"}}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
@@ -48,9 +49,7 @@ func mountFreezable(t *testing.T) (dir string, freeze, thaw func()) {
 }
 
 func TestAHangingRepositoryCanBeReplaced(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
+	testenv.Nightly(t)
 	cluster.NeedRoot(t)
 	cluster.NeedPrograms(t, "mkfs.ext4", "fsfreeze")
 	t.Parallel()

@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // A library is added after the first backup, writes WAL and a file that is no relation, and is removed again.
 func TestBackupsOutliveALibrary(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	library := pgtest.BuildStandIn(t)
 	_, url := cluster.EmptyRepository(t)

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
@@ -31,6 +32,7 @@ func awaitMetrics(c *cluster.Cluster, node, description string, matches func(tex
 }
 
 func TestEveryNodeArchivesAndSummarizes(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	s := cluster.ThreeNodes.OnMajor(t, 17).WithBackups(cluster.RepositoryAt(url))

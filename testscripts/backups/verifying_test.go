@@ -114,6 +114,7 @@ func beginEndlessVerification(t *testing.T, c *cluster.Cluster) (checkDisplaced 
 }
 
 func TestARestoreDisplacesAVerification(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	c := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)))

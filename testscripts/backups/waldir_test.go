@@ -132,6 +132,7 @@ func mountWALDisk(t *testing.T, dir string, flags uintptr, options string) {
 }
 
 func TestASmallWALDisk(t *testing.T) {
+	testenv.Nightly(t)
 	cluster.NeedRoot(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)

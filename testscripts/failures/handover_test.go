@@ -88,6 +88,7 @@ func (h *handover) checkWritesWithout(lost string) {
 }
 
 func TestWritesResumeWithoutTheTargetOfASwitchover(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	h := newHandover(t, cluster.ThreeNodes)
 	// A promotion takes milliseconds. With their slots in use, no node reaches the new timeline however late the kill is.

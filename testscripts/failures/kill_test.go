@@ -163,6 +163,7 @@ func awaitNoTemporaryDirs(t *testing.T, c *cluster.Cluster, nodes []string) {
 // A ramd that is killed after it has written a certificate leaves a server that presents the previous one. Nodes no
 // longer accept that one if its CA has been replaced.
 func TestKillBeforeACertificateIsLoaded(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
 	file := c.Query("b", "SHOW ssl_cert_file")[0]

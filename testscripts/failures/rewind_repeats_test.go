@@ -5,12 +5,14 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // An unreadable directory stands in for any cause that makes pg_rewind fail before its first change, with a message that
 // ram does not recognize.
 func TestNodeIsClonedIfItsRewindKeepsFailing(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.Spec{Nodes: cluster.ABC, AutoFailover: true})
 	old := c.Primary()

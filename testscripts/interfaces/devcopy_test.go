@@ -230,6 +230,7 @@ func newProduction(t *testing.T) (*devCluster, *tripwires, string) {
 }
 
 func TestDevRunsACopyOfAProductionSpec(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	d, w, text := newProduction(t)
 	d.WriteSpec("specs", text)

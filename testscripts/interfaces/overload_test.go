@@ -7,11 +7,13 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // It does not run in parallel with the other tests of its package, because it occupies the processors.
 func TestStatusNamesTheStatementThatHasLostItsIndex(t *testing.T) {
+	testenv.Nightly(t)
 	s := cluster.Spec{
 		Nodes: []string{"a"}, Postgres: "resources { cpus = 1 }\n",
 	}

@@ -212,6 +212,7 @@ func TestANewPrimaryIsClosedUntilItsConsumersAreSafe(t *testing.T) {
 }
 
 func TestMajorUpgradeWithASubscriberAndEagerClients(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	c, sub := newPublisher(t, published(t, 15))
 	var clients eagerClients

@@ -29,6 +29,7 @@ func withNewestPgBouncer(t *testing.T, s cluster.Spec) *cluster.Cluster {
 
 // The newest PgBouncer keeps the most parameters, and PostgreSQL 18 announces search_path.
 func TestPooledClientsHaveTheSettingsWhenApplyIsDone(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.WithPoolers.OnMajor(t, 18)
 	c := withNewestPgBouncer(t, s)

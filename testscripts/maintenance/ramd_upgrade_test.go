@@ -44,8 +44,11 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	t.Parallel()
 	current := build{"current", cluster.BuildEdited(t, "current")}
-	for _, revision := range releases(t) {
+	for i, revision := range releases(t) {
 		t.Run(fmt.Sprintf("from release %.12s", revision), func(t *testing.T) {
+			if i >= recentReleases {
+				testenv.Nightly(t)
+			}
 			const version = "released"
 			released := build{version, cluster.BuildRelease(t, revision, version)}
 			if revision == release01 {
@@ -75,6 +78,9 @@ func TestRollingUpgrade(t *testing.T) {
 		testRollingUpgrade(t, current, build{"next", cluster.BuildNextFormat(t)}, team)
 	})
 }
+
+// recentReleases is the number of releases from which each commit upgrades. .ci/test/area.sh compiles them in advance.
+const recentReleases = 2
 
 // build is a directory with ramd and ramctrl, and their version.
 type build struct{ version, dir string }

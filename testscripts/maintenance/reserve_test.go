@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 	"github.com/ramhq/ram/testscripts/harness/workload"
@@ -55,6 +56,7 @@ func reserveAtOnce(c *cluster.Cluster, nodes ...string) (granted []string) {
 }
 
 func TestHostsWithPoolersGoDownOneAtATime(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	cluster.NeedPrograms(t, "pgbouncer")
 	c := cluster.NewHealthy(t, cluster.WithPoolers)

@@ -13,6 +13,7 @@ import (
 )
 
 func TestSuccessorIsWarm(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	dataDir := filepath.Join(testenv.DiskDir(t), "data")
 	s := cluster.Spec{Nodes: cluster.ABC, Parameters: `autovacuum = "off"`, Node: map[string]string{
@@ -92,6 +93,7 @@ func TestSuccessorIsWarm(t *testing.T) {
 }
 
 func TestNewPrimaryKnowsWhichTablesNeedMaintenance(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	s := cluster.Spec{Nodes: cluster.ABC, Parameters: "autovacuum_naptime = \"2s\"\nmax_prepared_transactions = 1\n"}

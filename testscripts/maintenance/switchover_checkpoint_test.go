@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestSwitchoverWithACheckpointLongerThanTheLease(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	const lease = 9 * time.Second
 	c := cluster.NewHealthy(t, cluster.Spec{Nodes: cluster.ABC, Lease: lease})

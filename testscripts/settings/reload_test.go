@@ -20,6 +20,7 @@ const (
 )
 
 func TestRejectedReload(t *testing.T) {
+	testenv.Nightly(t)
 	t.Parallel()
 	base := cluster.Spec{Nodes: []string{"a", "b"}}.OnMajor(t, 18)
 	c := cluster.NewHealthy(t, base)
