@@ -51,7 +51,8 @@ func TestOpenCommand(t *testing.T) {
 		o.checkFails(o.open(flags("--repository-key=")), 1, "--repository-key")
 		o.checkFails(o.open(flags("--repository", "."+o.path("pg"))), 1, "check the URL")
 		o.checkFails(o.open(flags("--keep", o.primary)), 1, "choose a directory that does not exist")
-		o.checkFails(o.open(flags("--to-time", "2099-01-01 00:00:00")), 1, "choose an earlier target")
+		o.checkFails(o.open(flags("--to-time", "2099-01-01 00:00:00")), 1, "choose an earlier target",
+			"run ramctrl backup point NAME, and try again")
 		o.checkFails(o.open(flags("--to-point", "misspelled")), 1, "no restore point of that name")
 		o.checkFails(o.open(flags("--backup", "misspelled")), 1, "the newest are "+id)
 		o.checkFails(o.open(flags(id)), 2, "--backup")
