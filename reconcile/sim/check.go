@@ -135,24 +135,27 @@ func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) 
 			h.server.outlivesLease = true
 		}
 	}
-	w.contract.lossPending = w.contract.lossPending || before.Failover.AcceptLoss
+	kept := w.contract.keptPrimary
+	w.contract.lossPending = w.contract.lossPending || before.Failover.AcceptLoss && kept == ""
 	w.acks.chosenByLease = !strict
 	w.acks.lastSet = pg.SyncNames{}
-	if kept := w.contract.keptPrimary; kept != "" && kept != e.Node {
+	if kept != "" && kept != e.Node {
 		w.violation("S2: %s becomes the primary, although the operator has kept %s", e.Node, kept)
 	}
 	w.contract.consent, w.contract.keptPrimary = false, ""
 	reported, _ := e.Decision.Input.Candidate(e.Node)
 	rolledBack := w.rolledBack && w.lostInTerm == before.Term && lsn(len(p.disk.wal)) < reported.LSN
 	lostData := p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0 || rolledBack
-	if strict && lostData {
+	// An operator who keeps the primary waives ram's proof, but no write.
+	keepsWrites := strict || kept != "" && w.durable(before)
+	if keepsWrites && lostData {
 		return // p has lost data since its report; the next primary is checked instead
 	}
 	w.acks.all = slices.DeleteFunc(w.acks.all, func(a ack) bool {
 		if p.has(a) {
-			return !strict && !p.hasIntact(a)
+			return !keepsWrites && !p.hasIntact(a)
 		}
-		if a.guaranteed && strict {
+		if a.guaranteed && keepsWrites {
 			w.violation("S2: %s is chosen, but lacks write %d at %s, which was acknowledged", p.name, a.id, lsn(a.at))
 		}
 		return true

@@ -73,6 +73,8 @@ type host struct {
 	// unobservedCrash is the disk.lastStart of a primary that has begun a crash recovery, until ramd has observed its
 	// data and the running server again; zero for none.
 	unobservedCrash int64
+	// restartedWithEmptySpool is set from a start of ramd that finds no WAL in its spool, until the node has caught up.
+	restartedWithEmptySpool bool
 
 	parsed parsedFiles
 	ramd   *ramd

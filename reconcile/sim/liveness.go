@@ -114,7 +114,7 @@ func (w *World) needsOperator() bool {
 		return false
 	}
 	commitsAlone := func(set state.SyncSet) bool { return set.K == 0 }
-	if w.Record.Spec.Replication.Mode == spec.ModeQuorum && slices.ContainsFunc(w.Record.Sync.All(), commitsAlone) {
+	if requiredStandbys(w.Record.Spec) > 0 && slices.ContainsFunc(w.Record.Sync.All(), commitsAlone) {
 		return true // S2: the quorum was not in effect, so only the primary had every acknowledged write
 	}
 	// Without the data of a standby, only a previous primary remains, which may lack acknowledged writes.
@@ -192,8 +192,12 @@ func (w *World) safetyNeedsOthers(names []string) bool {
 		h := w.byName[name]
 		return h.votes() && (h.ramd == nil || h.ramd.heartbeatLSN[primary.name] == 0)
 	}
-	for _, set := range rec.Sync.All() {
-		outside := slices.DeleteFunc(w.withJoiningMembers(set), hasItsWAL)
+	for i, set := range rec.Sync.All() {
+		members := slices.Clone(set.Members)
+		if i >= len(rec.Sync.Previous) { // the sets of earlier terms gain no members
+			members = w.withJoiningMembers(set)
+		}
+		outside := slices.DeleteFunc(members, hasItsWAL)
 		switch {
 		case set.K == 0 && rec.Spec.Replication.Mode == spec.ModeQuorum:
 			// S2: the quorum was not in effect, so only the primary has every acknowledged write.

@@ -76,8 +76,7 @@ func (w *World) forceFailover() {
 	interrupted := w.contract.lossPending && rec.Failover != nil
 	stuckAfterLoss := w.dataLost && (rec.Failover != nil || unusable)
 	if !stuckAfterLoss && !interrupted && !w.evidenceIsLost() && !w.proofIsLost() {
-		w.keepDisputedPrimary()
-		w.keepUnpromotedPrimary()
+		w.keepPrimary()
 		return
 	}
 	target := ""
@@ -116,74 +115,104 @@ func (w *World) lastCopyInPassiveSite() (node string) {
 	return node
 }
 
-// keepDisputedPrimary follows ram's advice for a primary that has completed a crash recovery while its ramd was down,
-// and has then stopped. That leaves the same WAL as a start on a snapshot, so ram waits if no standby can take over; see
-// "Snapshots and power failures" in examples/guides/reference/failures.md. The operator knows that there was no snapshot.
-func (w *World) keepDisputedPrimary() {
-	p, leader := w.byName[w.Record.Primary], w.quorumLeader()
-	if p == nil || leader == nil || w.rolledBack {
+// keepPrimary ends the waits in which no write is lost, but ram cannot know that. The operator names the node that has
+// every write, so checkNewPrimary still applies S2.
+func (w *World) keepPrimary() {
+	leader := w.quorumLeader()
+	p := w.byName[liveness.MonitoredNode(w.Record)]
+	if leader == nil || p == nil || w.rolledBack {
 		return
 	}
-	if p.server != nil || p.unobservedCrash != p.disk.lastStart {
-		return
+	obs := leader.observed()
+	if w.isDisputedAfterACrash(p, obs) || w.needsAStrayStandby(p, obs) || w.needsAnEmptySpool(obs) {
+		w.contract.keptPrimary = p.name
+		w.requestFailover(leader, state.KindFailover, p.name, true)
 	}
-	if !failover.Expect(w.Record, leader.observed(), state.KindFailover, p.name, true).KeepsDisputedPrimary() {
-		return
-	}
-	w.contract.keptPrimary = p.name
-	w.requestFailover(leader, state.KindFailover, p.name, true)
 }
 
-// keepUnpromotedPrimary ends a failover that began before the node which the previous one chose was promoted, if ramd has
-// restarted on a standby whose spool was still empty. ram cannot distinguish that spool from a lost one, and so waits for
-// an operator; see examples/guides/known-issues.md. The chosen node has every acknowledged write.
-func (w *World) keepUnpromotedPrimary() {
-	rec, leader := w.Record, w.quorumLeader()
-	if rec.Failover == nil || leader == nil || w.dataLost {
-		return
+// isDisputedAfterACrash reports whether the primary has completed a crash recovery while its ramd was down, has then
+// stopped, and cannot be replaced. Its WAL is the same as after a start on a snapshot; see "Snapshots and power failures" in
+// examples/guides/reference/failures.md.
+func (w *World) isDisputedAfterACrash(p *host, obs state.Observed) bool {
+	if p.server != nil || !p.hasUnobservedCrash() {
+		return false
 	}
-	in := failover.GatherInput(rec, leader.observed())
+	if w.quorumCanReplace(p) {
+		return false
+	}
+	return failover.Expect(w.Record, obs, state.KindFailover, p.name, true).KeepsDisputedPrimary()
+}
+
+// needsAStrayStandby reports whether the primary has had a cold start, and could be shown to have lost no WAL only with a
+// standby that has run without standby.signal (S4, S11).
+func (w *World) needsAStrayStandby(p *host, obs state.Observed) bool {
+	primary := obs.Nodes[p.name].Report
+	if !primary.ColdStart() || w.quorumCanReplace(p) {
+		return false
+	}
+	return slices.ContainsFunc(w.hosts, func(h *host) bool {
+		if !h.disk.hasStrayWAL {
+			return false
+		}
+		received := obs.Nodes[h.name].Report.Data.ReceivedUpTo
+		if p.hasUnobservedCrash() && primary.UnwatchedRun.MayHide(received) {
+			return true // it has received WAL that the primary wrote while ram did not observe it
+		}
+		// If it has run with standby.signal again, it may have received all of its WAL.
+		return h.disk.files.Standby && primary.WALEnd != nil && received > primary.WALEnd.LSN
+	})
+}
+
+// needsAnEmptySpool reports whether a failover waits for a spool that was still empty when its ramd restarted, because ram
+// cannot distinguish that spool from a lost one. The node that the previous failover chose has every acknowledged write, but
+// after a cold start it may only appear not to have been promoted; see examples/guides/known-issues.md.
+func (w *World) needsAnEmptySpool(obs state.Observed) bool {
+	if w.Record.Failover == nil || w.dataLost {
+		return false
+	}
+	in := failover.GatherInput(w.Record, obs)
 	if !in.OldPrimary.PromotionNotStarted || in.WaitedFor < in.WaitLimit {
-		return
+		return false
 	}
-	// No node has lost data, so only an abandoned spool can have made one incomplete since the previous choice.
-	previous := rec.Decisions[len(rec.Decisions)-1].Input
-	hasAbandonedSpool := func(n state.Candidate) bool {
-		earlier, _ := previous.Candidate(n.Node)
-		return n.CatchingUp && earlier.Promised && !earlier.CatchingUp
+	if chosen, _ := in.Candidate(in.OldPrimary.Node); !chosen.ColdStart {
+		return false
 	}
-	if !slices.ContainsFunc(in.Nodes, hasAbandonedSpool) {
-		return
-	}
-	w.contract.keptPrimary = in.OldPrimary.Node
-	w.requestFailover(leader, state.KindFailover, in.OldPrimary.Node, true)
+	return slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool {
+		return n.CatchingUp && w.byName[n.Node].restartedWithEmptySpool
+	})
 }
 
-// proofIsLost reports whether the primary has had a cold start, and cannot be compared with a node of which it is unknown
-// how much WAL it has received (S11). The outage then lasts until an operator consents. These are the cases:
-//   - a previous primary that has lost ramd's directory, which had the proof that the node wrote its WAL itself;
-//   - a standby that has run without standby.signal, and then again with it, so that it may have received all its WAL;
-//   - a standby that has run without that file, and has received WAL which the primary wrote while ram did not observe it.
+// quorumCanReplace reports whether the other nodes can show that they have every write which the primary has acknowledged.
+func (w *World) quorumCanReplace(p *host) bool {
+	var others []string
+	for _, h := range w.hosts {
+		if h != p && !h.disk.hasStrayWAL {
+			others = append(others, h.name)
+		}
+	}
+	return state.Synchronous(w.Record.Sync.All()) && !w.safetyNeedsOthers(others)
+}
+
+// hasUnobservedCrash reports whether ramd has missed a crash recovery of the latest postmaster.
+func (h *host) hasUnobservedCrash() bool {
+	return h.unobservedCrash != 0 && h.unobservedCrash == h.disk.lastStart
+}
+
+// proofIsLost reports whether the primary has had a cold start, and cannot be compared with a previous primary that has
+// lost ramd's directory. That directory had the proof that the node wrote its WAL itself (S11), so the outage lasts until an
+// operator consents.
 func (w *World) proofIsLost() bool {
 	leader := w.quorumLeader()
 	if leader == nil {
 		return false
 	}
 	nodes := leader.observed().Nodes
-	primary := nodes[w.Record.Primary].Report
-	if !primary.ColdStart() {
+	if !nodes[w.Record.Primary].Report.ColdStart() {
 		return false
 	}
 	return slices.ContainsFunc(w.hosts, func(h *host) bool {
 		data := nodes[h.name].Report.Data
-		if h.disk.hasStrayWAL && primary.UnwatchedRun.MayHide(data.ReceivedUpTo) {
-			return true
-		}
-		if data.HasControlFileOfPrimary() {
-			return h.memberships > 0 && data.ReceivedUpTo != 0
-		}
-		mayHaveMore := primary.WALEnd != nil && data.ReceivedUpTo > primary.WALEnd.LSN
-		return h.disk.hasStrayWAL && mayHaveMore
+		return h.memberships > 0 && data.HasControlFileOfPrimary() && data.ReceivedUpTo != 0
 	})
 }
 

@@ -341,9 +341,26 @@ func TestAPowerFailureAfterAStandbyHasRunAlone(t *testing.T) {
 			noError(t, w.Run(150, 0))
 		}
 		w.runWithoutSignal(w.byName["b"])
+		acknowledged := slices.Clone(w.acks.all)
 		w.crashHosts("a", "b", "c")
 		if err := w.Recover(3000); err != nil {
 			t.Errorf("seed %d: %v", seed, err)
 		}
+		w.checkPrimaryHas(t, acknowledged)
+	}
+}
+
+func TestAKeptPrimaryThatLacksAWriteIsDetected(t *testing.T) {
+	w := newConverged(t, 1, "a b c u(witness) v(witness)")
+	w.InjectFault(HostDies, "c")
+	w.runFor(t, 100)
+	w.crashHosts("a", "b")
+	w.InjectFault(HostStarts, "c")
+	w.runFor(t, 500)
+
+	w.contract.keptPrimary = "c"
+	w.requestFailover(w.quorumLeader(), state.KindFailover, "c", true)
+	if err := w.Run(3000, 0); err == nil || !strings.HasPrefix(err.Error(), "S2: c is chosen, but lacks write") {
+		t.Errorf("got %v, want a violation of S2", err)
 	}
 }

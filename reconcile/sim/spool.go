@@ -30,7 +30,10 @@ func (h *host) followSpool(a state.Assignment) {
 		s.stream = nil
 	}
 	s.assignment, s.unused = a, s.unused || !a.Data.Spooled()
+	if a.Data.Spooled() && !s.unused && !h.store.Complete() {
+		h.restartedWithEmptySpool = true
+	}
 	if a.Data.State == state.DataComplete {
-		h.store = walStore{}
+		h.store, h.restartedWithEmptySpool = walStore{}, false
 	}
 }

@@ -181,3 +181,18 @@ func TestRemovedStandbyStaysWhileCommitsDependOnIt(t *testing.T) {
 		w.checkPrimaryHas(t, slices.Clone(w.acks.all))
 	}
 }
+
+// ram cannot distinguish an empty spool from a lost one after a restart of ramd, so the failover waits.
+func TestAnOperatorKeepsAPrimaryThatWasLostBeforeItsPromotion(t *testing.T) {
+	w := failOverWithLag(t, 1, "a b c")
+	acknowledged := slices.Clone(w.acks.all)
+	w.loseSecondPrimary()
+	w.runUntil(t, "a failover begins", func() bool { return w.Record.Failover != nil })
+	w.InjectFault(RamdDies, "c")
+
+	noError(t, w.Recover(9000))
+	if w.Record.Primary != "b" || !w.Record.Decisions[len(w.Record.Decisions)-1].Input.AcceptLoss {
+		t.Errorf("the primary is %s, want b with an operator's consent\n%s", w.Record.Primary, w.Transcript(100))
+	}
+	w.checkPrimaryHas(t, acknowledged)
+}
