@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
@@ -124,4 +125,18 @@ func TestDropsAreListedWithTargetsJustBeforeThem(t *testing.T) {
 		}
 		c.CtlFails([]string{"the list is incomplete", "lacks WAL file"}, command("drops", "--quick")...)
 	})
+}
+
+func TestWithoutAnArchiveTheAdviceIsToAddOne(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	_, url := cluster.EmptyRepository(t)
+	s := cluster.OneNode
+	s.Cluster += cluster.RepositoryAt(url)
+	c := cluster.NewHealthy(t, s)
+	c.BackUp()
+
+	const advice = "the cluster archives no WAL; add archive {"
+	cluster.CheckContains(t, c.Ctl("backup", "drops", "--data-dir", c.StateDir("a")).String(), advice)
+	c.CtlFails([]string{advice}, "backup", "open", "--data-dir", c.StateDir("a"), "--to-time", "2099-01-01 00:00:00", "--", "true")
 }

@@ -117,6 +117,7 @@ func completeFromNode(ctx context.Context, f recoveryflags.Source, r *opening.Re
 	}
 	r.NodeBinDir, r.User = current.Spec.Postgres.BinDir, cmp.Or(r.User, current.Spec.Postgres.User)
 	r.NodeSettings = librarySettings(current.Spec)
+	r.ArchivesNoWAL = current.Spec.Archive == nil
 	node, _ := current.Spec.Node(running.Node)
 	r.Workers = node.Workers
 	if r.Source.Target.RestorePoint != "" {

@@ -56,11 +56,16 @@ func choose(ctx context.Context, repository *backup.Repository, r Request, obser
 	return c, nil
 }
 
+// noArchive is the cause and the advice for a Request with ArchivesNoWAL.
+const noArchive = `the cluster archives no WAL; add archive { repository = "..." } to the spec`
+
 // explain adds the probable cause to the error for a target that was not reached.
-func (c choice) explain(err error) error {
+func (c choice) explain(r Request, err error) error {
 	switch {
 	case !errors.Is(err, recovery.ErrTarget):
 		return err
+	case r.ArchivesNoWAL && !isEarly(err):
+		return fmt.Errorf("%s (%w)", noArchive, err)
 	case len(c.window.Gaps) > 0:
 		return fmt.Errorf("the archive lacks WAL file %s: %w", c.window.Gaps[0], err)
 	case c.target.Kind == recovery.TargetTime && !isEarly(err):

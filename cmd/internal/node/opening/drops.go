@@ -131,12 +131,17 @@ func (s DropSearch) scanFrom(ctx context.Context, r *backup.Repository, entry ba
 		return wal.Removals{}, err
 	}
 	removals, err := wal.FindRemovals(ctx, r, entry, window, s.Since, s.Until)
-	if err == nil && !removals.Complete {
-		end := slices.MaxFunc([]time.Time{window.Until, entry.Finished}, time.Time.Compare)
-		s.Observer.warn("only commits until about %s are archived; for later ones, run ramctrl backup point NAME "+
-			"and search again", localTime(end))
+	if err != nil || removals.Complete {
+		return removals, err
 	}
-	return removals, err
+	end := localTime(slices.MaxFunc([]time.Time{window.Until, entry.Finished}, time.Time.Compare))
+	if s.Request.ArchivesNoWAL {
+		s.Observer.warn("drops after about %s cannot be found, because %s", end, noArchive)
+		return removals, nil
+	}
+	s.Observer.warn("only commits until about %s are archived; for later ones, run ramctrl backup point NAME "+
+		"and search again", end)
+	return removals, nil
 }
 
 func localTime(t time.Time) string { return t.Local().Format(time.RFC3339) }

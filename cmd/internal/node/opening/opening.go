@@ -40,6 +40,8 @@ type Request struct {
 	Source state.RestoreSource
 	// Record, if not nil, is the state of the cluster. It supplies the restore points.
 	Record *state.Record `json:"-"`
+	// ArchivesNoWAL is set if the cluster's spec is known, and has no archive block. It only selects the advice in messages.
+	ArchivesNoWAL bool
 	// BinDir and User are as in instance.Config. NodeBinDir is tried first if BinDir is empty; it may have another major
 	// version than the backup.
 	BinDir, NodeBinDir, User string
@@ -321,7 +323,7 @@ func (o *opening) recover(ctx context.Context, inst *instance.Instance, fetch re
 	if err != nil && context.Cause(replaying) == errDamagedWAL {
 		err = errDamagedWAL
 	}
-	return started, o.explain(source.Explain(err))
+	return started, o.explain(o.Request, source.Explain(err))
 }
 
 // reopen returns the chosen system of the repository, with connections of its own.
