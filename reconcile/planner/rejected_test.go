@@ -2,12 +2,14 @@ package planner_test
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -54,5 +56,14 @@ func TestDeclaredSlotsCountTowardTheLimit(t *testing.T) {
 		if plan := planner.Diff(&desired, w.Record, obs); plan.Rejected() != rule.want {
 			t.Errorf("%s: got %+v, want a rejection: %t", rule.name, plan.Blocked, rule.want)
 		}
+	}
+}
+
+func TestTheSpecOfALocalCopyIsRejectedWithTheCommandThatChangesIt(t *testing.T) {
+	rec := *reconciletest.ConvergedWorld(t, "a").Record
+	rec.Cluster = rec.Spec.Name + "-dev"
+	got := planner.Rejections(&rec, rec.Spec)
+	if len(got) != 1 || !strings.Contains(got[0].Reason, "ramctrl dev up") {
+		t.Errorf("got the rejections %+v, want one that names ramctrl dev up", got)
 	}
 }
