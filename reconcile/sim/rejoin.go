@@ -128,6 +128,7 @@ func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 	}
 	in := nodeplan.ProofInput(a, l)
 	in.Start, in.Granted, in.Scan = d.lastStart, files.granted == d.generation, d.scan
+	in.Data.BackupLabel = d.lastStart == 0 // a clone or a rewind leaves that file until the first start
 	if len(d.wal) > 0 {
 		// The control file has the timeline of the latest checkpoint, which lags behind a promotion.
 		checkpoint := d.lastCheckpoint(d.flushed)

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
@@ -171,4 +172,34 @@ func TestStandbyRestartedAsAPrimaryAndWithoutAStoredProof(t *testing.T) {
 			t.Errorf("node b keeps the data directories %v, want one", kept)
 		}
 	})
+}
+
+// postmaster.opts is the only evidence of a start by another program. This standby has more WAL than the other one, but
+// lacks acknowledged commits.
+func TestStandbyWithOwnWALAndWithoutPostmasterOpts(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
+	stopNode(t, c, "b")
+	startManually(t, c, "b", false)
+	c.Psql("b", "SET synchronous_commit = local; CREATE TABLE own AS SELECT generate_series(1, 100000)")
+	c.PgCtl("b", "stop", "-w")
+	c.Write()
+	c.KillTree("a")
+	startManually(t, c, "b", true)
+	c.PgCtl("b", "stop", "-w")
+	if err := os.Remove(filepath.Join(c.DataDir("b"), "postmaster.opts")); err != nil {
+		t.Fatal(err)
+	}
+
+	c.Start("b")
+	c.AwaitLog("b", "a server that ram did not control has run on this data")
+	c.Start("a")
+	c.Until("ram accepts a failover", func() bool {
+		return c.Ctl("failover", "--accept-data-loss", "--to", "c", "--auto-approve").Code == 0
+	})
+	c.CheckHealthy()
+	if kept := c.KeptData("b"); len(kept) != 1 {
+		t.Errorf("node b keeps the data directories %v, want one", kept)
+	}
 }

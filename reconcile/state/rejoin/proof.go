@@ -65,7 +65,7 @@ type Host struct {
 	Data   pg.DataDirectory
 	Server pg.Server
 	// Start identifies the postmaster that was last started on the directory, by anyone. It is zero if none has been
-	// started since the directory was created or rewound.
+	// started since the directory was created or rewound, and if someone has removed postmaster.opts.
 	Start int64
 	// Granted is set if ram has started or promoted the server as the primary, and has not seen it as a standby since.
 	Granted bool
@@ -180,15 +180,22 @@ func (p Proof) IsOverwritten(minRecoveryEnd pg.LSN, insideRecord func(pg.LSN) bo
 	return minRecoveryEnd > p.End && insideRecord(minRecoveryEnd)
 }
 
-// withStart breaks custody if another program has started a server since the last observation.
+// withStart breaks custody if another program has started a server since the last observation, or if the evidence of the
+// last start has been removed.
 func (p Proof) withStart(h Host) Proof {
 	if h.Start == p.Start {
 		return p
 	}
+	if h.Start == 0 && h.Server.Guarded {
+		return p // the removal counts once this server has stopped, because another one can then run unnoticed
+	}
 	p.Start = h.Start
 	p.ReceivedUpTo = 0
-	if h.Start == 0 || h.Server.Guarded {
-		return p // no server has run, or ram has started the server
+	if h.Server.Guarded {
+		return p // ram has started the server
+	}
+	if h.Start == 0 && h.Data.RewoundForTerm != 0 && h.Data.BackupLabel {
+		return p // ram has run pg_rewind, whose backup_label the next start removes
 	}
 	return p.Break()
 }

@@ -89,7 +89,28 @@ func TestObserve(t *testing.T) {
 			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, End: 4, Boundary: 4, ReceivedUpTo: 8},
 			pg.WALUnproven,
 		},
-		"nor does the removal of the first boundary": {
+		"nor does the removal of postmaster.opts": {
+			received, stopped("crrSrrS", "shut down in recovery", 0),
+			rejoin.Proof{Custody: rejoin.Broken, End: 4, Boundary: 4, ReceivedUpTo: 8},
+			pg.WALUnproven,
+		},
+		"nor does that removal on a standby that ram has once rewound": {
+			received, with(stopped("crrSrrS", "shut down in recovery", 0), func(h *rejoin.Host) { h.Data.RewoundForTerm = 2 }),
+			rejoin.Proof{Custody: rejoin.Broken, End: 4, Boundary: 4, ReceivedUpTo: 8},
+			pg.WALUnproven,
+		},
+		"that removal alone needs no primary": {
+			received, stopped("crrcr", "shut down in recovery", 0), rejoin.Proof{End: 6}, pg.WALProven,
+		},
+		"that removal from a running server counts once it has stopped": {
+			received, with(standby("crr"), func(h *rejoin.Host) { h.Start = 0 }), rejoin.Proof{Start: ramStart, End: 4}, pg.WALProven,
+		},
+		"ram's own rewind removes that file": {
+			written, with(stopped("crr", "in archive recovery", 0), func(h *rejoin.Host) { h.Data.RewoundForTerm, h.Data.BackupLabel = 2, true }),
+			rejoin.Proof{},
+			pg.WALProven,
+		},
+		"the removal of the first boundary does not hide a run either": {
 			received, stopped("-----Srr", "shut down in recovery", otherStart),
 			rejoin.Proof{Custody: rejoin.Refuted, Start: otherStart, End: 3, ReceivedUpTo: 9},
 			pg.WALUnproven,
