@@ -48,9 +48,11 @@ type disk struct {
 	damaged, beyondDamage int
 	page                  pageDamage
 
-	// lastStart identifies the latest postmaster, as rejoin.Host.Start does.
-	lastStart    int64
-	startedByRam bool
+	// lastStart identifies the latest postmaster, as rejoin.Host.Start does. hiddenStart is the start whose postmaster.opts
+	// was removed, and trustedStart is as in datadir.Marker.
+	lastStart, hiddenStart, trustedStart int64
+	// hasRamOptions is set if the command line of the latest postmaster is one of ram's.
+	hasRamOptions bool
 	// hasStrayWAL is set if a server without a grant has written some of the WAL. Only the checks read it.
 	hasStrayWAL bool
 
@@ -145,7 +147,7 @@ func (d *disk) copyFrom(up *disk) {
 	d.damaged = 0
 	d.beyondDamage = 0
 	d.logical = logicalSlot{}
-	d.lastStart = 0
+	d.lastStart, d.trustedStart = 0, 0
 }
 
 // removeOldWAL removes the WAL that no slot retains, as a checkpoint does.

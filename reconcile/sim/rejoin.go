@@ -129,16 +129,20 @@ func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 	in := nodeplan.ProofInput(a, l)
 	in.Start, in.Granted, in.Scan = d.lastStart, files.granted == d.generation, d.scan
 	in.Data.BackupLabel = d.lastStart == 0 // a clone or a rewind leaves that file until the first start
+	if d.lastStart == d.hiddenStart {
+		in.Start = 0
+	}
 	if len(d.wal) > 0 {
 		// The control file has the timeline of the latest checkpoint, which lags behind a promotion.
 		checkpoint := d.lastCheckpoint(d.flushed)
 		in.Data.Checkpoint, in.Data.Timeline, in.Data.RecoveryTimeline = lsn(checkpoint), d.wal[checkpoint].timeline, d.timeline()
 	}
 	if files.systemID != d.systemID || files.generation != d.generation {
-		files.systemID, files.generation, files.proof = d.systemID, d.generation, rejoin.Initial(in, d.startedByRam)
+		files.systemID, files.generation = d.systemID, d.generation
+		files.proof = rejoin.Initial(in, d.trustedStart, d.hasRamOptions)
 	}
 	if a.BeingAdopted() || h.w.mutation.TrustPositions {
-		files.proof = rejoin.Initial(in, true)
+		files.proof = rejoin.Initial(in, 0, true)
 	}
 	if files.proof.NeedsComparison() && l.Server.IsStandby() && a.Duty.Kind == state.DutyFollow {
 		if up := h.w.byAddress[a.Primary().Host]; up != nil && up.server.writable() && h.connectsTo(up) {
@@ -146,6 +150,7 @@ func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 		}
 	}
 	files.proof = files.proof.Observe(in)
+	d.trustedStart = files.proof.TrustedStart()
 	if l.Server.State == pg.ServerRunning {
 		h.unobservedCrash = 0
 	}
@@ -166,7 +171,7 @@ func (h *host) unwatchedRun(data pg.DataDirectory) pg.UnwatchedRun {
 // recordStart records that ramd, or another program, has started a postmaster.
 func (h *host) recordStart(byRam bool) {
 	h.w.starts++
-	h.disk.lastStart, h.disk.startedByRam = h.w.starts, byRam
+	h.disk.lastStart, h.disk.hasRamOptions = h.w.starts, byRam
 	if byRam {
 		h.proofFiles.proof = h.proofFiles.proof.Started(h.w.starts)
 	}
@@ -228,7 +233,7 @@ func (h *host) completeRejoin(a state.Assignment, up *host) (problem string) {
 		d.copyFrom(&up.disk)
 		h.w.logf("%s: rewind has completed at %s of timeline %d", h.name, lsn(d.flushed), d.timeline())
 	}
-	d.rewoundForTerm = a.Term
+	d.rewoundForTerm, d.trustedStart = a.Term, 0
 	h.proofFiles.proof = h.proofFiles.proof.Repaired(verdict, comparison)
 	return ""
 }
@@ -279,5 +284,25 @@ func (w *World) runWithoutSignal(h *host) {
 	if w.chance(50) {
 		h.recordStart(false)
 		d.files.Standby, d.controlState = true, "shut down in recovery"
+		h.loseEvidenceOfRun()
+	}
+}
+
+// loseEvidenceOfRun loses some of the files that show the latest start by another program, or none of them. The length of
+// the WAL, which is random, selects them.
+func (h *host) loseEvidenceOfRun() {
+	d := &h.disk
+	switch len(d.wal) % 4 {
+	case 1:
+		h.w.logf("FAULT %s: postmaster.opts is removed", h.name)
+		d.hiddenStart = d.lastStart
+	case 2:
+		h.w.logf("FAULT %s: postmaster.opts and the proof are removed", h.name)
+		d.hiddenStart = d.lastStart
+		h.proofFiles = proofFiles{}
+	case 3:
+		h.w.logf("FAULT %s: the start had ram's options, and the proof is removed", h.name)
+		d.hasRamOptions = true
+		h.proofFiles = proofFiles{}
 	}
 }

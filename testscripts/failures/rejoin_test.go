@@ -135,11 +135,11 @@ func TestCascadingStandbyIsComparedWithThePrimary(t *testing.T) {
 	})
 }
 
-// pg_ctl restart repeats the command line with which ram has started the server. Without a stored proof, that command line
-// is the only evidence of who has run a server.
+// Without the proof in ramd's directory, the data directory alone must show who has run a server on it.
 func TestStandbyRestartedAsAPrimaryAndWithoutAStoredProof(t *testing.T) {
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes)
+	options := filepath.Join(c.DataDir("b"), "postmaster.opts")
 
 	c.Part("the loss of the proof alone needs no clone", func(t *testing.T) {
 		stopNode(t, c, "b")
@@ -148,30 +148,47 @@ func TestStandbyRestartedAsAPrimaryAndWithoutAStoredProof(t *testing.T) {
 		c.CheckHealthy()
 		wantClones(t, c, "b", 1)
 	})
-	c.Part("its own commits cause a clone, and its data directory is kept", func(t *testing.T) {
-		c.Stop("b")
-		signal, hidden := filepath.Join(c.DataDir("b"), "standby.signal"), filepath.Join(c.Dir("b"), "standby.signal")
-		restartAfterMoving := func(from, to string) {
-			if err := os.Rename(from, to); err != nil {
+	for i, test := range []struct {
+		name string
+		// hide changes postmaster.opts after the last manual start. ofRam is that file after ram's start.
+		hide func(ofRam []byte) error
+	}{
+		{"the last start had exactly ram's options", func(ofRam []byte) error { return os.WriteFile(options, ofRam, 0o600) }},
+		{"postmaster.opts is lost too", func([]byte) error { return os.Remove(options) }},
+	} {
+		c.Part("its own commits cause a clone and are kept, although "+test.name, func(t *testing.T) {
+			c.Stop("b")
+			ofRam, err := os.ReadFile(options)
+			if err != nil {
 				t.Fatal(err)
 			}
-			c.PgCtl("b", "restart", "-w")
-		}
-		restartAfterMoving(signal, hidden)
-		c.Psql("b", "SET synchronous_commit = local; CREATE TABLE own AS SELECT generate_series(1, 10000)")
-		restartAfterMoving(hidden, signal)
-		c.WipeRamd("b")
-		before := c.LastEvent()
-		c.Start("b")
-		c.AwaitEvent(before, "clone node b", "a server that ram did not control")
-		c.CheckHealthy()
-		if got := c.Query("b", "SELECT (to_regclass('own') IS NULL)::text")[0]; got != "true" {
-			t.Error("node b still has its own table")
-		}
-		if kept := c.KeptData("b"); len(kept) != 1 {
-			t.Errorf("node b keeps the data directories %v, want one", kept)
-		}
-	})
+			signal, hidden := filepath.Join(c.DataDir("b"), "standby.signal"), filepath.Join(c.Dir("b"), "standby.signal")
+			restartAfterMoving := func(from, to string) {
+				if err := os.Rename(from, to); err != nil {
+					t.Fatal(err)
+				}
+				c.PgCtl("b", "restart", "-w")
+			}
+			restartAfterMoving(signal, hidden)
+			c.Psql("b", "SET synchronous_commit = local; CREATE TABLE own AS SELECT generate_series(1, 10000)")
+			restartAfterMoving(hidden, signal)
+			c.PgCtl("b", "stop", "-w")
+			if err := test.hide(ofRam); err != nil {
+				t.Fatal(err)
+			}
+			c.WipeRamd("b")
+			before := c.LastEvent()
+			c.Start("b")
+			c.AwaitEvent(before, "clone node b", "a server that ram did not control")
+			c.CheckHealthy()
+			if got := c.Query("b", "SELECT (to_regclass('own') IS NULL)::text")[0]; got != "true" {
+				t.Error("node b still has its own table")
+			}
+			if kept := c.KeptData("b"); len(kept) != i+1 {
+				t.Errorf("node b keeps the data directories %v, want %d", kept, i+1)
+			}
+		})
+	}
 }
 
 // postmaster.opts is the only evidence of a start by another program. This standby has more WAL than the other one, but

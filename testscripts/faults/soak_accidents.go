@@ -134,10 +134,22 @@ func (s *soak) runAndPutSignalBack(_ string, pick uint64) {
 		s.putSignalBack(standby)
 		s.manually(standby, "start", "--no-wait") // it may never accept connections, or fail
 		time.Sleep(time.Second)
+		s.maybeLoseEvidence(standby, pick>>32)
 		if pick>>24%2 == 0 {
 			s.Start(standby)
 		}
 	})
+}
+
+// maybeLoseEvidence removes either or both of the files that show a manual start, for three quarters of the picks.
+func (s *soak) maybeLoseEvidence(standby string, pick uint64) {
+	files := []string{filepath.Join(s.DataDir(standby), "postmaster.opts"), filepath.Join(s.StateDir(standby), "wal-proof.json")}
+	for i, file := range files {
+		if pick>>i%2 == 1 {
+			s.logf("  removing %s on node %s", filepath.Base(file), standby)
+			s.must(os.RemoveAll(file))
+		}
+	}
 }
 
 // changeStoppedStandby writes WAL on a stopped standby: in single-user mode, with pg_resetwal, or by a recovery from the

@@ -67,6 +67,8 @@ type Host struct {
 	// Start identifies the postmaster that was last started on the directory, by anyone. It is zero if none has been
 	// started since the directory was created or rewound, and if someone has removed postmaster.opts.
 	Start int64
+	// Cloned is set if the directory was created from a base backup, and has not been rewound or compared since.
+	Cloned bool
 	// Granted is set if ram has started or promoted the server as the primary, and has not seen it as a standby since.
 	Granted bool
 	// Indirect is set if the standby may receive WAL from another source than a primary of the cluster. Direct is set if
@@ -81,13 +83,31 @@ type Host struct {
 	Scan func(from, to pg.LSN) pg.WALScan
 }
 
-// Initial returns the Proof for a data directory that has none, because it is new or an earlier ram has managed it.
-// startedByRam is whether ram has started the latest postmaster, according to its command line.
-func Initial(h Host, startedByRam bool) Proof {
+// Initial returns the Proof for a data directory that has none: the directory is new, an earlier ram has managed it, or
+// the proof was lost. Observe treats any start but the trusted one as that of another program.
+//
+// trustedStart is the Proof.TrustedStart that is stored in the directory, or zero. Without one, the only evidence is
+// startedByRam: whether ram has started the latest postmaster, according to its command line.
+func Initial(h Host, trustedStart int64, startedByRam bool) Proof {
+	if trustedStart != 0 {
+		return Proof{Start: trustedStart}
+	}
 	if startedByRam {
 		return Proof{Start: h.Start}
 	}
-	return Proof{} // Observe treats any start as that of another program
+	return Proof{}
+}
+
+// noTrustedStart differs from every Host.Start.
+const noTrustedStart = -1
+
+// TrustedStart returns the part of the proof that is also stored in the data directory, where it survives the loss of
+// ramd's directory. It is the Start after which the WAL was proven, or a value that matches no start.
+func (p Proof) TrustedStart() int64 {
+	if p.Standing() == pg.WALUnproven {
+		return noTrustedStart
+	}
+	return p.Start
 }
 
 // Standing returns whether the proof covers all WAL of the directory.
@@ -183,6 +203,10 @@ func (p Proof) IsOverwritten(minRecoveryEnd pg.LSN, insideRecord func(pg.LSN) bo
 // withStart breaks custody if another program has started a server since the last observation, or if the evidence of the
 // last start has been removed.
 func (p Proof) withStart(h Host) Proof {
+	neverSeenRunning := p.Start == 0 && p.End == 0
+	if neverSeenRunning && h.Cloned && !h.Data.BackupLabel && !h.Server.Guarded {
+		p = p.Break() // only a server removes the backup_label of a clone, even if postmaster.opts does not show one
+	}
 	if h.Start == p.Start {
 		return p
 	}

@@ -205,6 +205,33 @@ func TestObserve(t *testing.T) {
 	}
 }
 
+func TestADirectoryWithoutAProof(t *testing.T) {
+	const ownWAL, stoppedStandby = "crrSrrS", "shut down in recovery"
+	proven := rejoin.Proof{Start: ramStart, End: 3}
+	asClone := func(h *rejoin.Host) { h.Cloned = true }
+	newClone := with(stopped("crr", "in production", 0), func(h *rejoin.Host) { h.Cloned, h.Data.BackupLabel = true, true })
+	for name, test := range map[string]struct {
+		lost          rejoin.Proof // zero if the directory has never had a proof
+		host          rejoin.Host
+		hasRamOptions bool
+		want          pg.WALStanding
+	}{
+		"a new clone":                                {rejoin.Proof{}, newClone, false, pg.WALProven},
+		"a standby of an earlier ram":                {rejoin.Proof{}, stopped("crr", stoppedStandby, ramStart), true, pg.WALProven},
+		"such a standby after a manual start":        {rejoin.Proof{}, stopped(ownWAL, stoppedStandby, otherStart), false, pg.WALUnproven},
+		"a clone that only another program started":  {rejoin.Proof{}, with(stopped(ownWAL, stoppedStandby, 0), asClone), false, pg.WALUnproven},
+		"the loss of the proof alone":                {proven, stopped("crr", stoppedStandby, ramStart), true, pg.WALProven},
+		"a manual start with ram's options":          {proven, stopped(ownWAL, stoppedStandby, otherStart), true, pg.WALUnproven},
+		"a manual start without its postmaster.opts": {proven, stopped(ownWAL, stoppedStandby, 0), false, pg.WALUnproven},
+		"the lost proof was refuted":                 {proven.Refute("a test"), stopped("crr", stoppedStandby, ramStart), true, pg.WALUnproven},
+	} {
+		proof := rejoin.Initial(test.host, test.lost.TrustedStart(), test.hasRamOptions).Observe(test.host)
+		if got := proof.Standing(); got != test.want {
+			t.Errorf("%s: the standing is %q, want %q", name, got, test.want)
+		}
+	}
+}
+
 func TestVerify(t *testing.T) {
 	forked := pg.WALComparison{End: pg.Position{Timeline: 2, LSN: 900}, Fork: pg.Switchpoint{Timeline: 2, LSN: 500}}
 	abandoned := pg.WALComparison{End: pg.Position{Timeline: 2, LSN: 900}, Fork: pg.Switchpoint{Timeline: 1, LSN: 500}}

@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -40,7 +41,7 @@ func (s storedProof) describes(d pg.DataDirectory) bool {
 }
 
 // Prover keeps the rejoin.Proof of the local data directory (S11). Only the agent's goroutine calls it. It writes its
-// file and compares WAL in the background, so that neither a slow disk nor a lost primary delays an observation.
+// file and compares WAL in the background, so that neither a slow disk nor a lost primary delays every observation.
 type Prover struct {
 	env       local.Environment
 	passwords *roles.PasswordKeeper
@@ -86,11 +87,15 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 	if err := p.load(inst); err != nil {
 		return err
 	}
+	marker, marked, err := datadir.ReadMarker(inst.Data.User, inst.Data.Path)
+	if err != nil {
+		return err
+	}
 	if p.current.Starting {
 		p.RecordStart(inst) // the host or ramd has failed during the start
 	}
 	host := nodeplan.ProofInput(a, *observed)
-	host.Start, host.Granted = start, granted
+	host.Start, host.Cloned, host.Granted = start, marker.Cloned, granted
 	if observed.Server.State == pg.ServerStopped {
 		control, err := inst.Data.Control.Read(ctx)
 		if err != nil {
@@ -103,10 +108,11 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 
 	next := p.current
 	if !next.describes(data) {
-		next = storedProof{SystemID: data.SystemID, Generation: data.Generation, Proof: rejoin.Initial(host, startedByRam(inst))}
+		initial := rejoin.Initial(host, marker.TrustedStart, startedByRam(inst))
+		next = storedProof{SystemID: data.SystemID, Generation: data.Generation, Proof: initial}
 	}
 	if a.BeingAdopted() {
-		next.Proof = rejoin.Initial(host, true) // the cluster's history begins with the servers that it adopts
+		next.Proof = rejoin.Initial(host, 0, true) // the cluster's history begins with the servers that it adopts
 	}
 	if next.Proof.Start != start {
 		next.Writes = nil // another server has run since
@@ -116,12 +122,31 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 		return fmt.Errorf("read the WAL of the data directory: %w", scanErr)
 	}
 	p.set(inst, next)
+	if marked {
+		p.storeTrustedStart(inst, marker)
+	}
 	if observed.Server.IsStandby() {
 		p.compareInBackground(inst, a)
 	}
 	observed.Data = nodeplan.WithProof(a, *observed, next.Proof)
 	p.logChange(a, observed.Data.Standing)
 	return nil
+}
+
+// trustedStartFormat is the first format with datadir.Marker.TrustedStart. An earlier ram rejects a marker that has it.
+const trustedStartFormat = 9
+
+// storeTrustedStart updates the marker of the data directory from the current proof, which happens once for each start.
+// It does not write in the background, because the agent's next action may replace the directory.
+func (p *Prover) storeTrustedStart(inst *instance.Instance, marker datadir.Marker) {
+	trusted := p.current.Proof.TrustedStart()
+	if trusted == marker.TrustedStart || p.env.Record().Format < trustedStartFormat {
+		return
+	}
+	marker.TrustedStart = trusted
+	if err := inst.Data.WriteMarker(inst.Data.Path, marker); err != nil {
+		p.env.Log.Debug().Err(err).Msg("could not record the last start in the data directory; retrying")
+	}
 }
 
 // scanner returns rejoin.Host.Scan for an instance. That function adds its errors to *failure.
