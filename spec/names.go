@@ -32,6 +32,18 @@ func nameProblem(name string) string {
 // IsName reports whether name is valid for a cluster, node, repository or backup.
 func IsName(name string) bool { return nameProblem(name) == "" }
 
+// LocalCopyName returns the name that ramctrl dev up gives its copy of a cluster. For a valid name, the result is valid
+// and differs from it.
+func LocalCopyName(cluster string) string {
+	// The name is shortened so that the suffix fits in any case.
+	const maxKept = 40
+	name := strings.TrimRight(cluster[:min(len(cluster), maxKept)], "-") + "-dev"
+	if name == cluster {
+		return name + "2"
+	}
+	return name
+}
+
 // validateName reports an invalid name of a cluster or block, and returns whether the name is valid.
 func validateName(p *problems, at, noun, name string) bool {
 	reason := nameProblem(name)

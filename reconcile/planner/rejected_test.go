@@ -61,9 +61,15 @@ func TestDeclaredSlotsCountTowardTheLimit(t *testing.T) {
 
 func TestTheSpecOfALocalCopyIsRejectedWithTheCommandThatChangesIt(t *testing.T) {
 	rec := *reconciletest.ConvergedWorld(t, "a").Record
-	rec.Cluster = rec.Spec.Name + "-dev"
-	got := planner.Rejections(&rec, rec.Spec)
-	if len(got) != 1 || !strings.Contains(got[0].Reason, "ramctrl dev up") {
-		t.Errorf("got the rejections %+v, want one that names ramctrl dev up", got)
+	for original, local := range map[string]string{
+		"orders":                "orders-dev",
+		strings.Repeat("o", 50): strings.Repeat("o", 40) + "-dev",
+	} {
+		desired := *rec.Spec
+		rec.Cluster, desired.Name = local, original
+		got := planner.Rejections(&rec, &desired)
+		if len(got) != 1 || !strings.Contains(got[0].Reason, "ramctrl dev up") {
+			t.Errorf("%s: got the rejections %+v, want one that names ramctrl dev up", local, got)
+		}
 	}
 }

@@ -29,7 +29,7 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 	reject := func(code state.Code, node, format string, args ...any) {
 		rejected = append(rejected, Blocker{Code: code, Node: node, Rejected: true, Reason: fmt.Sprintf(format, args...)})
 	}
-	if rec.Formed() && rec.Cluster == desired.Name+"-dev" {
+	if rec.Formed() && rec.Cluster == spec.LocalCopyName(desired.Name) {
 		reject(state.CodeWrongCluster, "", "the spec is for cluster %q, but this cluster is %q: "+
 			"to change a local copy, run ramctrl dev up with the spec; otherwise check --addr", desired.Name, rec.Cluster)
 		return rejected

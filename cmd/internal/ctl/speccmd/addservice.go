@@ -154,7 +154,7 @@ func (a app) encryptingCluster(ctx context.Context, c *spec.Cluster, key string)
 	switch {
 	case err != nil:
 		return current, err
-	case current.Revision > 0 && current.Spec.Name == c.Name+"-dev":
+	case current.Revision > 0 && current.Spec.Name == spec.LocalCopyName(c.Name):
 		return current, fmt.Errorf("ramctrl has reached %s, the local copy, but the password must be encrypted for cluster %s: "+
 			"run this in a shell without ramctrl dev env, or use --key; then update the copy with ramctrl dev up",
 			current.Spec.Name, c.Name)

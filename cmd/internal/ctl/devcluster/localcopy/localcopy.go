@@ -133,13 +133,7 @@ func (b *builder) omitTarget(object, attribute string, field *string) {
 // rename gives the copy its own name. A cluster rejects a spec with another name, so the original cannot be applied to
 // the copy by mistake, nor the copy to the real cluster.
 func (b *builder) rename() {
-	// The name is shortened so that the suffix fits in any case.
-	const maxKept = 40
-	original := b.Spec.Name
-	b.Spec.Name = strings.TrimRight(original[:min(len(original), maxKept)], "-") + "-dev"
-	if b.Spec.Name == original {
-		b.Spec.Name += "2"
-	}
+	b.Spec.Name = spec.LocalCopyName(b.Spec.Name)
 	b.record("cluster", "name", b.Spec.Name)
 	b.omit("cluster", "release_to", &b.Spec.ReleaseTo)
 	for _, window := range b.Spec.MaintenanceWindows {
