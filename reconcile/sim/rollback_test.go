@@ -350,6 +350,18 @@ func TestAPowerFailureAfterAStandbyHasRunAlone(t *testing.T) {
 	}
 }
 
+// The seeds select the files that are lost; see loseEvidenceOfRun. The check of S11 fails if the standby is started.
+func TestAStandbyThatHasRunAloneIsClonedWhicheverFilesAreLost(t *testing.T) {
+	for seed := range Seeds(t, 25) {
+		w := newConverged(t, seed, "a b c")
+		noError(t, w.Run(100, 0))
+		w.runWithoutSignal(w.byName["b"])
+		if err := w.Recover(3000); err != nil {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+	}
+}
+
 func TestAKeptPrimaryThatLacksAWriteIsDetected(t *testing.T) {
 	w := newConverged(t, 1, "a b c u(witness) v(witness)")
 	w.InjectFault(HostDies, "c")
