@@ -20,7 +20,7 @@ type Overview struct {
 	// Verdict summarizes the health of the cluster in a few words, and Tone is its severity.
 	Verdict string `json:"verdict"`
 	Tone    Tone   `json:"tone"`
-	// Endpoint lists the names and the address of the endpoint, each with the primary's port; empty if the spec has none.
+	// Endpoint lists the names and the address of the endpoint, each with the clients' port; empty if the spec has none.
 	Endpoint string `json:"endpoint,omitempty"`
 	// Pending is empty if no change is pending. Otherwise it is an opaque key that changes with the response of /pending.
 	Pending string `json:"pending,omitempty"`

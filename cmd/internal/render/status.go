@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // Status formats the status of a cluster: a heading, a table of nodes, the conditions, and further tables.
@@ -313,7 +314,6 @@ func Overview(s status.Status, style Style) api.Overview {
 	style.timeLayout = pageTimeLayout
 	o := api.Overview{Status: s, Verdict: pageVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	o.Tone = toneOf(pageVerdict(s, Style{Color: true}))
-	o.Endpoint = endpointAddresses(s)
 	o.Status.Conditions = s.Causes().WithoutAdvancingRun()
 	for _, n := range s.Nodes {
 		state := statusState(n)
@@ -370,8 +370,8 @@ func toneOf(text string) api.Tone {
 	return ""
 }
 
-// endpointAddresses returns api.Overview.Endpoint.
-func endpointAddresses(s status.Status) string {
+// EndpointAddresses returns api.Overview.Endpoint for a status and its spec. c may be nil if s has no endpoint.
+func EndpointAddresses(s status.Status, c *spec.Cluster) string {
 	if s.Endpoint == nil {
 		return ""
 	}
@@ -380,6 +380,9 @@ func endpointAddresses(s status.Status) string {
 		if n.Name == s.Primary {
 			port = n.Port
 		}
+	}
+	if c.EndpointIsPooled() {
+		port = c.Pooler.Port // the holder may be a standby, whose own port accepts no writes
 	}
 	var addresses []string
 	for _, host := range append(slices.Clone(s.Endpoint.Names), s.Endpoint.Address) {

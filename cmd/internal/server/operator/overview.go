@@ -45,6 +45,7 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 		current.Survival = survival.Now(rec, obs) // for the headline
 	}
 	o := render.Overview(current, render.Style{Color: true, Zone: zone, Now: time.Now()})
+	o.Endpoint = render.EndpointAddresses(current, rec.Spec)
 	o.Rollout, o.Drift = s.latestRollout(rec, plan), status.DriftOf(rec, obs)
 	// Only a leader has the reports and the fetched commit on which a pending change depends.
 	if s.leader.Leads() && raft.HasQuorum {

@@ -79,6 +79,23 @@ func TestOverviewShowsTheTopology(t *testing.T) {
 	}
 }
 
+// A pooled endpoint can be on a standby, where PostgreSQL's own port accepts no writes.
+func TestOverviewShowsThePortThatClientsOfTheEndpointUse(t *testing.T) {
+	for want, pooler := range map[string]*spec.Pooler{"db.example.org:5432": nil, "db.example.org:6432": {Port: 6432}} {
+		server := serve(t, settled(t, func(rec *state.Record) {
+			rec.Spec.Endpoint = &spec.Endpoint{Names: []string{"db.example.org"}, Command: []string{"/bin/true"}}
+			rec.Spec.Pooler = pooler
+		}))
+		o, err := clientOf(t, server, access.Viewer).Overview(t.Context(), 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if o.Endpoint != want {
+			t.Errorf("the endpoint is %q, want %q", o.Endpoint, want)
+		}
+	}
+}
+
 func TestOnlyOperatorsAreOfferedActions(t *testing.T) {
 	server := serve(t, settled(t, func(*state.Record) {}))
 	for _, role := range access.Roles() {
