@@ -51,8 +51,6 @@ type disk struct {
 	// lastStart identifies the latest postmaster, as rejoin.Host.Start does. hiddenStart is the start whose postmaster.opts
 	// was removed, and trustedStart is as in datadir.Marker.
 	lastStart, hiddenStart, trustedStart int64
-	// hasRamOptions is set if the command line of the latest postmaster is one of ram's.
-	hasRamOptions bool
 	// hasStrayWAL is set if a server without a grant has written some of the WAL. Only the checks read it.
 	hasStrayWAL bool
 

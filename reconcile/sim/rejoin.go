@@ -120,6 +120,9 @@ type proofFiles struct {
 	granted uint64
 }
 
+// withoutOptionsFile is the rejoin.Host.Start of a directory on which no server has run.
+const withoutOptionsFile = -1000
+
 // prove updates the host's proof with an observation, as provision.Prover does.
 func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 	a, d, files := h.ramd.assignment, &h.disk, &h.proofFiles
@@ -129,8 +132,8 @@ func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 	in := nodeplan.ProofInput(a, l)
 	in.Start, in.Granted, in.Scan = d.lastStart, files.granted == d.generation, d.scan
 	in.Data.BackupLabel = d.lastStart == 0 // a clone or a rewind leaves that file until the first start
-	if d.lastStart == d.hiddenStart {
-		in.Start = 0
+	if d.lastStart == 0 || d.lastStart == d.hiddenStart {
+		in.Start = withoutOptionsFile - d.lastStart
 	}
 	if len(d.wal) > 0 {
 		// The control file has the timeline of the latest checkpoint, which lags behind a promotion.
@@ -139,10 +142,10 @@ func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 	}
 	if files.systemID != d.systemID || files.generation != d.generation {
 		files.systemID, files.generation = d.systemID, d.generation
-		files.proof = rejoin.Initial(in, d.trustedStart, d.hasRamOptions)
+		files.proof = rejoin.Initial(in, d.trustedStart, false)
 	}
 	if a.BeingAdopted() || h.w.mutation.TrustPositions {
-		files.proof = rejoin.Initial(in, 0, true)
+		files.proof = rejoin.Trusted(in)
 	}
 	if files.proof.NeedsComparison() && l.Server.IsStandby() && a.Duty.Kind == state.DutyFollow {
 		if up := h.w.byAddress[a.Primary().Host]; up != nil && up.server.writable() && h.connectsTo(up) {
@@ -171,7 +174,7 @@ func (h *host) unwatchedRun(data pg.DataDirectory) pg.UnwatchedRun {
 // recordStart records that ramd, or another program, has started a postmaster.
 func (h *host) recordStart(byRam bool) {
 	h.w.starts++
-	h.disk.lastStart, h.disk.hasRamOptions = h.w.starts, byRam
+	h.disk.lastStart = h.w.starts
 	if byRam {
 		h.proofFiles.proof = h.proofFiles.proof.Started(h.w.starts)
 	}
@@ -301,8 +304,7 @@ func (h *host) loseEvidenceOfRun() {
 		d.hiddenStart = d.lastStart
 		h.proofFiles = proofFiles{}
 	case 3:
-		h.w.logf("FAULT %s: the start had ram's options, and the proof is removed", h.name)
-		d.hasRamOptions = true
+		h.w.logf("FAULT %s: the proof is removed", h.name)
 		h.proofFiles = proofFiles{}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
@@ -117,17 +119,34 @@ func TestCascadingStandbyIsComparedWithThePrimary(t *testing.T) {
 		}
 		wantClones(t, c, "d", 1)
 	})
-	c.Part("WAL that its upstream has written causes a clone", func(t *testing.T) {
+	hasTable := func() bool { return len(c.Query("d", "SELECT '' FROM pg_class WHERE relname = 'own'")) > 0 }
+	relayOwnWAL := func() {
 		c.AwaitUpstream("c", "d")
 		c.Stop("d") // its server keeps its upstream
 		stopNode(t, c, "c")
 		startManually(t, c, "c", false)
 		c.Psql("c", "SET synchronous_commit = local; CREATE TABLE own AS SELECT 1")
-		hasTable := func() bool { return len(c.Query("d", "SELECT '' FROM pg_class WHERE relname = 'own'")) > 0 }
 		c.Until("node d has the table of node c", hasTable)
 		c.PgCtl("c", "stop", "-w")
+	}
+	c.Part("WAL that its upstream has written causes a clone", func(t *testing.T) {
+		relayOwnWAL()
 		c.Write()
 		c.Start("c", "d")
+		c.CheckHealthy()
+		if hasTable() {
+			t.Error("node d still has the table of node c")
+		}
+	})
+	c.Part("so does that WAL after the loss of the proof", func(t *testing.T) {
+		relayOwnWAL()
+		if err := os.Remove(filepath.Join(c.StateDir("d"), "wal-proof.json")); err != nil {
+			t.Fatal(err)
+		}
+		before := c.LastEvent()
+		c.Start("d")
+		c.AwaitEvent(before, "clone node d", "a server that ram did not control")
+		c.Start("c")
 		c.CheckHealthy()
 		if hasTable() {
 			t.Error("node d still has the table of node c")
@@ -188,6 +207,43 @@ func TestStandbyRestartedAsAPrimaryAndWithoutAStoredProof(t *testing.T) {
 				t.Errorf("node b keeps the data directories %v, want %d", kept, i+1)
 			}
 		})
+	}
+}
+
+// The control file must show a manual start if postmaster.opts was missing before that start, and is missing again.
+func TestStandbyWhosePostmasterOptsIsRemovedTwice(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes)
+	removeOptions := func() {
+		if err := os.Remove(filepath.Join(c.DataDir("b"), "postmaster.opts")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.CtlOK("pause")
+	c.Barrier("b")
+	c.PgCtl("b", "stop", "-w")
+	removeOptions()
+	c.Until("node b has proven its WAL again", func() bool {
+		marker, _, err := datadir.ReadMarker(sysuser.User{}, c.DataDir("b"))
+		return err == nil && marker.TrustedStart < -1
+	})
+	c.Stop("b")
+
+	startManually(t, c, "b", false)
+	c.Psql("b", "SET synchronous_commit = local; CREATE TABLE own AS SELECT generate_series(1, 10000)")
+	c.PgCtl("b", "stop", "-w")
+	startManually(t, c, "b", true)
+	c.PgCtl("b", "stop", "-w")
+	removeOptions()
+	before := c.LastEvent()
+	c.Start("b")
+	c.Until("ram resumes", func() bool { return c.Ctl("resume").Code == 0 })
+	c.AwaitLog("b", "a server that ram did not control has run on this data")
+	c.AwaitEvent(before, "clone node b", "a server that ram did not control")
+	c.CheckHealthy()
+	if kept := c.KeptData("b"); len(kept) != 1 {
+		t.Errorf("node b keeps the data directories %v, want one", kept)
 	}
 }
 

@@ -12,18 +12,21 @@ import (
 // https://www.postgresql.org/docs/current/storage-file-layout.html.
 const optionsFile = "postmaster.opts"
 
-// LastStart identifies the postmaster that was last started on the data directory, or returns zero if there was none.
-// The value is the modification time of postmaster.opts, and only its equality has a meaning. LastStart returns an error
-// if the directory cannot be read.
+// LastStart identifies the server that was last started on the data directory. Only the equality and the sign of the value
+// have a meaning. It is the modification time of postmaster.opts. If that file is missing, it is the negated time of the
+// control file, which every server updates, so that a removal of postmaster.opts cannot hide a later start. LastStart
+// returns an error if the directory cannot be read, or has neither file.
 func (d *Dir) LastStart() (int64, error) {
 	info, err := d.User.Lstat(filepath.Join(d.Path, optionsFile))
+	sign := int64(1)
 	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil
+		info, err = d.User.Lstat(filepath.Join(d.Path, "global", "pg_control"))
+		sign = -1
 	}
 	if err != nil {
 		return 0, fmt.Errorf("read the last start of PostgreSQL: %w", err)
 	}
-	return info.ModTime().UnixNano(), nil
+	return sign * info.ModTime().UnixNano(), nil
 }
 
 // LastCommandLine returns the command line of that postmaster, or an empty string if it cannot be read. pg_ctl restart

@@ -47,8 +47,8 @@ type Marker struct {
 	Removed string `json:"removed,omitempty"`
 	// Diverged is the WAL in the directory that no other server has.
 	Diverged *pg.DivergedWAL `json:"diverged,omitempty"`
-	// TrustedStart is the Dir.LastStart after which the node last proved the directory's WAL. It is negative if the WAL is
-	// unproven, and zero if nothing has been recorded since the directory was created or rewound.
+	// TrustedStart is the Dir.LastStart after which the node last proved the directory's WAL. It is -1 if no start suffices
+	// as a proof, and zero if nothing has been recorded since the directory was created or rewound.
 	TrustedStart int64 `json:"trusted_start,omitempty" since:"9"`
 }
 

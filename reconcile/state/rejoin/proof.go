@@ -64,8 +64,8 @@ type Proof struct {
 type Host struct {
 	Data   pg.DataDirectory
 	Server pg.Server
-	// Start identifies the postmaster that was last started on the directory, by anyone. It is zero if none has been
-	// started since the directory was created or rewound, and if someone has removed postmaster.opts.
+	// Start identifies the server that was last started on the directory, by anyone. It is negative if postmaster.opts is
+	// missing: the directory is new or rewound, or someone has removed that file. It then changes with the control file.
 	Start int64
 	// Cloned is set if the directory was created from a base backup, and has not been rewound or compared since.
 	Cloned bool
@@ -84,30 +84,40 @@ type Host struct {
 }
 
 // Initial returns the Proof for a data directory that has none: the directory is new, an earlier ram has managed it, or
-// the proof was lost. Observe treats any start but the trusted one as that of another program.
+// the proof was lost. Observe treats any start but Proof.Start as that of another program.
 //
-// trustedStart is the Proof.TrustedStart that is stored in the directory, or zero. Without one, the only evidence is
-// startedByRam: whether ram has started the latest postmaster, according to its command line.
-func Initial(h Host, trustedStart int64, startedByRam bool) Proof {
-	if trustedStart != 0 {
+// trustedStart is the Proof.TrustedStart that is stored in the directory, or zero. hasRamOptions is whether the latest
+// postmaster had ram's command line, which is the only evidence in a directory of an earlier ram.
+func Initial(h Host, trustedStart int64, hasRamOptions bool) Proof {
+	// Only a server removes the backup_label of a clone or a rewind.
+	hasLostLabel := (h.Cloned || h.Data.RewoundForTerm != 0) && !h.Data.BackupLabel
+	isNew := h.Start < 0 && !hasLostLabel
+	switch {
+	case trustedStart == noTrustedStart:
+		return Proof{Custody: Broken, Start: h.Start}
+	case trustedStart > 0 && h.Indirect:
+		return Proof{Custody: Broken, Start: h.Start} // a scan of the relayed WAL has no proven position to begin at
+	case trustedStart != 0:
 		return Proof{Start: trustedStart}
-	}
-	if startedByRam {
-		return Proof{Start: h.Start}
+	case isNew, hasRamOptions:
+		return Trusted(h)
 	}
 	return Proof{}
 }
+
+// Trusted returns the Proof for a data directory whose WAL is the cluster's by definition, as in an adoption.
+func Trusted(h Host) Proof { return Proof{Start: h.Start} }
 
 // noTrustedStart differs from every Host.Start.
 const noTrustedStart = -1
 
 // TrustedStart returns the part of the proof that is also stored in the data directory, where it survives the loss of
-// ramd's directory. It is the Start after which the WAL was proven, or a value that matches no start.
+// ramd's directory. It is Start if the WAL needs no other evidence, and otherwise a value that matches no start.
 func (p Proof) TrustedStart() int64 {
-	if p.Standing() == pg.WALUnproven {
-		return noTrustedStart
+	if p.Custody == Received || p.Custody == Written {
+		return p.Start
 	}
-	return p.Start
+	return noTrustedStart
 }
 
 // Standing returns whether the proof covers all WAL of the directory.
@@ -203,14 +213,10 @@ func (p Proof) IsOverwritten(minRecoveryEnd pg.LSN, insideRecord func(pg.LSN) bo
 // withStart breaks custody if another program has started a server since the last observation, or if the evidence of the
 // last start has been removed.
 func (p Proof) withStart(h Host) Proof {
-	neverSeenRunning := p.Start == 0 && p.End == 0
-	if neverSeenRunning && h.Cloned && !h.Data.BackupLabel && !h.Server.Guarded {
-		p = p.Break() // only a server removes the backup_label of a clone, even if postmaster.opts does not show one
-	}
 	if h.Start == p.Start {
 		return p
 	}
-	if h.Start == 0 && h.Server.Guarded {
+	if h.Start < 0 && h.Server.Guarded {
 		return p // the removal counts once this server has stopped, because another one can then run unnoticed
 	}
 	p.Start = h.Start
@@ -218,7 +224,7 @@ func (p Proof) withStart(h Host) Proof {
 	if h.Server.Guarded {
 		return p // ram has started the server
 	}
-	if h.Start == 0 && h.Data.RewoundForTerm != 0 && h.Data.BackupLabel {
+	if h.Start < 0 && h.Data.RewoundForTerm != 0 && h.Data.BackupLabel {
 		return p // ram has run pg_rewind, whose backup_label the next start removes
 	}
 	return p.Break()

@@ -35,6 +35,12 @@ const (
 	otherStart
 )
 
+// Values of rejoin.Host.Start without postmaster.opts, before and after a server has changed the control file.
+const (
+	noOptions         = -10
+	noOptionsAfterRun = -11
+)
+
 // stopped returns a host whose control file has the given state, and the last checkpoint of its WAL.
 func stopped(wal, controlState string, start int64) rejoin.Host {
 	return rejoin.Host{
@@ -57,6 +63,8 @@ func with(h rejoin.Host, change func(*rejoin.Host)) rejoin.Host {
 	change(&h)
 	return h
 }
+
+func rewound(h *rejoin.Host) { h.Data.RewoundForTerm, h.Data.BackupLabel = 2, true }
 
 func TestObserve(t *testing.T) {
 	received := rejoin.Proof{Start: ramStart, End: 3}
@@ -90,24 +98,38 @@ func TestObserve(t *testing.T) {
 			pg.WALUnproven,
 		},
 		"nor does the removal of postmaster.opts": {
-			received, stopped("crrSrrS", "shut down in recovery", 0),
-			rejoin.Proof{Custody: rejoin.Broken, End: 4, Boundary: 4, ReceivedUpTo: 8},
+			received, stopped("crrSrrS", "shut down in recovery", noOptions),
+			rejoin.Proof{Custody: rejoin.Broken, Start: noOptions, End: 4, Boundary: 4, ReceivedUpTo: 8},
 			pg.WALUnproven,
 		},
 		"nor does that removal on a standby that ram has once rewound": {
-			received, with(stopped("crrSrrS", "shut down in recovery", 0), func(h *rejoin.Host) { h.Data.RewoundForTerm = 2 }),
-			rejoin.Proof{Custody: rejoin.Broken, End: 4, Boundary: 4, ReceivedUpTo: 8},
+			received, with(stopped("crrSrrS", "shut down in recovery", noOptions), func(h *rejoin.Host) { h.Data.RewoundForTerm = 2 }),
+			rejoin.Proof{Custody: rejoin.Broken, Start: noOptions, End: 4, Boundary: 4, ReceivedUpTo: 8},
+			pg.WALUnproven,
+		},
+		"nor does a second removal": {
+			rejoin.Proof{Start: noOptions, End: 3},
+			stopped("crrSrrS", "shut down in recovery", noOptionsAfterRun),
+			rejoin.Proof{Custody: rejoin.Broken, Start: noOptionsAfterRun, End: 4, Boundary: 4, ReceivedUpTo: 8},
+			pg.WALUnproven,
+		},
+		"nor does that removal from a directory that ram has never started": {
+			rejoin.Proof{Start: noOptions},
+			stopped("crrSrrS", "shut down in recovery", noOptionsAfterRun),
+			rejoin.Proof{Custody: rejoin.Refuted, Start: noOptionsAfterRun, ReceivedUpTo: 8},
 			pg.WALUnproven,
 		},
 		"that removal alone needs no primary": {
-			received, stopped("crrcr", "shut down in recovery", 0), rejoin.Proof{End: 6}, pg.WALProven,
+			received, stopped("crrcr", "shut down in recovery", noOptions), rejoin.Proof{Start: noOptions, End: 6}, pg.WALProven,
 		},
 		"that removal from a running server counts once it has stopped": {
-			received, with(standby("crr"), func(h *rejoin.Host) { h.Start = 0 }), rejoin.Proof{Start: ramStart, End: 4}, pg.WALProven,
+			received, with(standby("crr"), func(h *rejoin.Host) { h.Start = noOptions }),
+			rejoin.Proof{Start: ramStart, End: 4},
+			pg.WALProven,
 		},
 		"ram's own rewind removes that file": {
-			written, with(stopped("crr", "in archive recovery", 0), func(h *rejoin.Host) { h.Data.RewoundForTerm, h.Data.BackupLabel = 2, true }),
-			rejoin.Proof{},
+			written, with(stopped("crr", "in archive recovery", noOptions), rewound),
+			rejoin.Proof{Start: noOptions},
 			pg.WALProven,
 		},
 		"the removal of the first boundary does not hide a run either": {
@@ -206,28 +228,43 @@ func TestObserve(t *testing.T) {
 }
 
 func TestADirectoryWithoutAProof(t *testing.T) {
-	const ownWAL, stoppedStandby = "crrSrrS", "shut down in recovery"
+	const stoppedStandby = "shut down in recovery"
+	var none rejoin.Proof // the directory has never had a proof
 	proven := rejoin.Proof{Start: ramStart, End: 3}
-	asClone := func(h *rejoin.Host) { h.Cloned = true }
-	newClone := with(stopped("crr", "in production", 0), func(h *rejoin.Host) { h.Cloned, h.Data.BackupLabel = true, true })
-	for name, test := range map[string]struct {
-		lost          rejoin.Proof // zero if the directory has never had a proof
+	relayed := rejoin.Proof{Custody: rejoin.Relayed, Start: ramStart, End: 3}
+	unchanged := stopped("crr", stoppedStandby, ramStart)
+	ranAlone := stopped("crrSrrS", stoppedStandby, otherStart)
+	hidden := stopped("crrSrrS", stoppedStandby, noOptionsAfterRun)
+	newClone := with(stopped("crr", "in production", noOptions), func(h *rejoin.Host) { h.Cloned, h.Data.BackupLabel = true, true })
+	indirect := func(h *rejoin.Host) { h.Indirect = true }
+	for _, test := range []struct {
+		name          string
+		lost          rejoin.Proof
 		host          rejoin.Host
 		hasRamOptions bool
 		want          pg.WALStanding
 	}{
-		"a new clone":                                {rejoin.Proof{}, newClone, false, pg.WALProven},
-		"a standby of an earlier ram":                {rejoin.Proof{}, stopped("crr", stoppedStandby, ramStart), true, pg.WALProven},
-		"such a standby after a manual start":        {rejoin.Proof{}, stopped(ownWAL, stoppedStandby, otherStart), false, pg.WALUnproven},
-		"a clone that only another program started":  {rejoin.Proof{}, with(stopped(ownWAL, stoppedStandby, 0), asClone), false, pg.WALUnproven},
-		"the loss of the proof alone":                {proven, stopped("crr", stoppedStandby, ramStart), true, pg.WALProven},
-		"a manual start with ram's options":          {proven, stopped(ownWAL, stoppedStandby, otherStart), true, pg.WALUnproven},
-		"a manual start without its postmaster.opts": {proven, stopped(ownWAL, stoppedStandby, 0), false, pg.WALUnproven},
-		"the lost proof was refuted":                 {proven.Refute("a test"), stopped("crr", stoppedStandby, ramStart), true, pg.WALUnproven},
+		{"a new clone", none, newClone, false, pg.WALProven},
+		{"a new clone for a cascade", rejoin.Proof{Start: noOptions}, with(newClone, indirect), false, pg.WALProven},
+		{"a rewound directory", none, with(stopped("crr", "in archive recovery", noOptions), rewound), false, pg.WALProven},
+		{"a standby of an earlier ram", none, unchanged, true, pg.WALProven},
+		{"a cascading standby of an earlier ram", none, with(standby("crr"), indirect), true, pg.WALProven},
+		{"the loss of the proof alone", proven, unchanged, false, pg.WALProven},
+
+		{"a manual start before the first proof", none, ranAlone, false, pg.WALUnproven},
+		{"a hidden start of a new clone", none, with(hidden, func(h *rejoin.Host) { h.Cloned = true }), false, pg.WALUnproven},
+		{"a hidden start after a rewind", none, with(hidden, func(h *rejoin.Host) { h.Data.RewoundForTerm = 2 }), false, pg.WALUnproven},
+		{"a hidden start of a directory that ram has only observed", rejoin.Proof{Start: noOptions}, hidden, false, pg.WALUnproven},
+		{"a manual start with ram's options", proven, ranAlone, true, pg.WALUnproven},
+		{"such a start of a directory that ram has only observed", rejoin.Proof{Start: noOptions}, ranAlone, true, pg.WALUnproven},
+		{"a hidden start", proven, hidden, false, pg.WALUnproven},
+		{"the lost proof was refuted", proven.Refute("a test"), unchanged, false, pg.WALUnproven},
+		{"a running standby whose WAL was relayed", relayed, standby("crrSrr"), false, pg.WALUnproven},
+		{"a running standby that has been redirected", proven, with(standby("crrSrr"), indirect), false, pg.WALUnproven},
 	} {
 		proof := rejoin.Initial(test.host, test.lost.TrustedStart(), test.hasRamOptions).Observe(test.host)
 		if got := proof.Standing(); got != test.want {
-			t.Errorf("%s: the standing is %q, want %q", name, got, test.want)
+			t.Errorf("%s: the standing is %q, want %q", test.name, got, test.want)
 		}
 	}
 }

@@ -112,7 +112,7 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 		next = storedProof{SystemID: data.SystemID, Generation: data.Generation, Proof: initial}
 	}
 	if a.BeingAdopted() {
-		next.Proof = rejoin.Initial(host, 0, true) // the cluster's history begins with the servers that it adopts
+		next.Proof = rejoin.Trusted(host) // the cluster's history begins with the servers that it adopts
 	}
 	if next.Proof.Start != start {
 		next.Writes = nil // another server has run since
@@ -136,7 +136,7 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 // trustedStartFormat is the first format with datadir.Marker.TrustedStart. An earlier ram rejects a marker that has it.
 const trustedStartFormat = 9
 
-// storeTrustedStart updates the marker of the data directory from the current proof, which happens once for each start.
+// storeTrustedStart updates the marker of the data directory from the current proof, which changes about once for each start.
 // It does not write in the background, because the agent's next action may replace the directory.
 func (p *Prover) storeTrustedStart(inst *instance.Instance, marker datadir.Marker) {
 	trusted := p.current.Proof.TrustedStart()
@@ -216,7 +216,7 @@ func (p *Prover) RecordStart(inst *instance.Instance) {
 	next := p.current
 	next.Starting = false
 	start, err := inst.Data.LastStart()
-	lostInPowerFailure := inst.Data.LastCommandLine() == "" // PostgreSQL does not flush the file
+	lostInPowerFailure := start > 0 && inst.Data.LastCommandLine() == "" // PostgreSQL does not flush the file
 	isAnnouncedStart := startedByRam(inst) || lostInPowerFailure
 	if err == nil && isAnnouncedStart {
 		next.Proof = next.Proof.Started(start)
