@@ -107,6 +107,10 @@ func (h *Host) buildAndSwap(
 	if err != nil {
 		return err
 	}
+	// The digest is recorded before the swap, because an operator can start the new directory as soon as it is in place.
+	if err := h.write(*r); err != nil {
+		return err
+	}
 	h.dir.Failpoint("upgraded directory built")
 	return h.dir.Staging.Install(h.newDir(), marker, files, h.swap)
 }

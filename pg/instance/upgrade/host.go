@@ -115,6 +115,11 @@ func (h *Host) read() (record, error) {
 	if err != nil {
 		return record{}, fmt.Errorf("read the state of the major upgrade in %s: %w", h.workDir(), err)
 	}
+	// ramd may have died between the swap and its record. Once a server has run on the new directory, there is no way back.
+	isSwapped := r.Progress == pg.UpgradeIncomplete && r.Control != "" && datadir.VersionOf(h.dir.User, h.dir.Path) == r.To
+	if isSwapped && h.started(r) {
+		r.Progress = pg.UpgradeConverted
+	}
 	return r, nil
 }
 

@@ -436,6 +436,27 @@ func TestUpgradeOfStoppedServerWithoutChecksums(t *testing.T) {
 		"off events 1")
 }
 
+// An operator can start the new directory although ramd has died before it recorded the conversion.
+func TestAnInterruptedConversionIsNotRevertedAfterAManualStart(t *testing.T) {
+	t.Parallel()
+	n := pgtest.New(t, "a")
+	to := targetFor(t, pgtest.Major(t), nil)
+	must(t, n.Init(t.Context(), datadir.InitOptions{Generation: 1, Locale: "C", Files: pgtest.Files()}))
+	exec(t, n.MustStart(t), "CREATE TABLE public.t AS SELECT 1")
+	stop(t, n)
+	convert := &pgtest.UpgradeTask{Method: "Convert", To: to}
+	pgtest.DieAt(t, pgtest.RamdTask{Config: n.Plain(), Upgrade: convert, DieAt: "new version in place"})
+	wantProgress(t, n, pg.UpgradeIncomplete)
+
+	n = onVersion(t, n, to).MustStart(t)
+	exec(t, n, "DELETE FROM public.t")
+	n.MustStop(t)
+	pgtest.WantError(t, upgrade.New(n.Data).Revert(t.Context()), upgrade.ErrStarted)
+	if !wantProgress(t, n, pg.UpgradeConverted).Started {
+		t.Error("the server does not count as started")
+	}
+}
+
 // The standbys link files that they had before pg_upgrade ran, so they would lack any row that it added.
 func TestUpgradeFiresNoLoginTriggers(t *testing.T) {
 	t.Parallel()
