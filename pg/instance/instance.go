@@ -56,6 +56,8 @@ type Config struct {
 	// Version is the version of ramd, for the guard's status.
 	Version string
 	Logger  zerolog.Logger
+	// RecordsStarts is as in datadir.Config.
+	RecordsStarts func() bool `json:"-"`
 	// Failpoint is nil except in tests.
 	Failpoint datadir.Failpoint `json:"-"`
 }
@@ -153,7 +155,7 @@ func assemble(cfg Config, programs program.Runner) *Instance {
 	base.dir = datadir.New(datadir.Config{
 		Cluster: cfg.Cluster, Node: cfg.Name, Path: cfg.DataDir, WALDir: cfg.WALDir, StateDir: cfg.StateDir,
 		Major: cfg.Major, SuperuserPassword: i.Sessions.superuserPassword, Runner: programs, Logger: cfg.Logger,
-		Failpoint: cfg.Failpoint,
+		RecordsStarts: cfg.RecordsStarts, Failpoint: cfg.Failpoint,
 	})
 	i.Data, i.Recovery = base.dir, recovery.New(base.dir, i.Sessions.login)
 	return i

@@ -220,7 +220,7 @@ func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func(
 	if err := RemoveIfExists(s.dir.User, filepath.Join(dir, optionsFile)); err != nil {
 		return err
 	}
-	if err := s.dir.WriteMarker(dir, m); err != nil {
+	if err := s.dir.writeTrustedMarker(dir, m); err != nil {
 		return err
 	}
 	if err := s.log.Preserve(files, swap); err != nil {

@@ -35,7 +35,9 @@ type Config struct {
 	SuperuserPassword func() string
 	// Runner runs PostgreSQL's programs.
 	program.Runner
-	Logger zerolog.Logger
+	// RecordsStarts reports whether markers may have Marker.TrustedStart, which ram 0.3 rejects. If it is nil, they may not.
+	RecordsStarts func() bool
+	Logger        zerolog.Logger
 	// Failpoint is nil except in tests.
 	Failpoint Failpoint
 }

@@ -16,17 +16,42 @@ const optionsFile = "postmaster.opts"
 // have a meaning. It is the modification time of postmaster.opts. If that file is missing, it is the negated time of the
 // control file, which every server updates, so that a removal of postmaster.opts cannot hide a later start. LastStart
 // returns an error if the directory cannot be read, or has neither file.
-func (d *Dir) LastStart() (int64, error) {
-	info, err := d.User.Lstat(filepath.Join(d.Path, optionsFile))
+func (d *Dir) LastStart() (int64, error) { return d.lastStartIn(d.Path) }
+
+func (l *Location) lastStartIn(dir string) (int64, error) {
+	info, err := l.User.Lstat(filepath.Join(dir, optionsFile))
 	sign := int64(1)
 	if errors.Is(err, fs.ErrNotExist) {
-		info, err = d.User.Lstat(filepath.Join(d.Path, "global", "pg_control"))
+		info, err = l.User.Lstat(filepath.Join(dir, "global", "pg_control"))
 		sign = -1
 	}
 	if err != nil {
 		return 0, fmt.Errorf("read the last start of PostgreSQL: %w", err)
 	}
 	return sign * info.ModTime().UnixNano(), nil
+}
+
+func (l *Location) mayRecordStarts() bool { return l.RecordsStarts != nil && l.RecordsStarts() }
+
+// writeTrustedMarker writes the marker of a directory that ram has just built or repaired. The marker then shows any later
+// start, even if ramd dies before it has observed the directory.
+func (l *Location) writeTrustedMarker(dir string, m Marker) (err error) {
+	if l.mayRecordStarts() {
+		if m.TrustedStart, err = l.lastStartIn(dir); err != nil {
+			return err
+		}
+	}
+	return l.WriteMarker(dir, m)
+}
+
+// TrustStart changes Marker.TrustedStart in current, the marker of the data directory. It writes nothing if that is
+// unchanged, or if Config.RecordsStarts forbids it. The caller must not replace the directory concurrently.
+func (d *Dir) TrustStart(current Marker, start int64) error {
+	if current.TrustedStart == start || !d.mayRecordStarts() {
+		return nil
+	}
+	current.TrustedStart = start
+	return d.WriteMarker(d.Path, current)
 }
 
 // LastCommandLine returns the command line of that postmaster, or an empty string if it cannot be read. pg_ctl restart

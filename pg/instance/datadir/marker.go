@@ -48,7 +48,7 @@ type Marker struct {
 	// Diverged is the WAL in the directory that no other server has.
 	Diverged *pg.DivergedWAL `json:"diverged,omitempty"`
 	// TrustedStart is the Dir.LastStart after which the node last proved the directory's WAL. It is -1 if no start suffices
-	// as a proof, and zero if nothing has been recorded since the directory was created or rewound.
+	// as a proof, and zero if none has been recorded; see Config.RecordsStarts.
 	TrustedStart int64 `json:"trusted_start,omitempty" since:"9"`
 }
 

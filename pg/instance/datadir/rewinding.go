@@ -82,7 +82,7 @@ func (r *Rewind) End(ctx context.Context, generation, term uint64, files pg.Conf
 		Cluster: r.dir.Cluster, Node: r.dir.Node, Generation: generation,
 		Tablespaces: tablespaces, RewoundForTerm: term, RewoundState: control.State, RewoundCheckpoint: control.Checkpoint,
 	}
-	if err := r.dir.WriteMarker(r.dir.Path, m); err != nil {
+	if err := r.dir.writeTrustedMarker(r.dir.Path, m); err != nil {
 		return err
 	}
 	r.dir.Failpoint("rewound")

@@ -213,8 +213,12 @@ func (s *Server) open(want state.Server) (*instance.Instance, error) {
 		DataDir: s.env.DataDirOf(want), WALDir: want.WALDir, StateDir: s.env.StateDir, Host: want.Host, Port: want.Port,
 		AddressOf: s.env.Resolver.Address, SuperuserPassword: secrets.Superuser, GuardCommand: s.env.GuardCommand,
 		Env: s.guardEnv, Version: buildinfo.Version, Logger: s.env.Log,
+		RecordsStarts: func() bool { return s.env.Record().Format >= trustedStartFormat },
 	})
 }
+
+// trustedStartFormat is the first format with datadir.Marker.TrustedStart.
+const trustedStartFormat = 9
 
 // InstanceOfVersion returns an instance that can run a temporary server of a major version, which need not be that of
 // the local server. It uses the bin_dir of the latest revision with that version. The caller must call release.

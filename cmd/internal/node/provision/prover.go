@@ -133,18 +133,10 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 	return nil
 }
 
-// trustedStartFormat is the first format with datadir.Marker.TrustedStart. An earlier ram rejects a marker that has it.
-const trustedStartFormat = 9
-
 // storeTrustedStart updates the marker of the data directory from the current proof, which changes about once for each start.
 // It does not write in the background, because the agent's next action may replace the directory.
 func (p *Prover) storeTrustedStart(inst *instance.Instance, marker datadir.Marker) {
-	trusted := p.current.Proof.TrustedStart()
-	if trusted == marker.TrustedStart || p.env.Record().Format < trustedStartFormat {
-		return
-	}
-	marker.TrustedStart = trusted
-	if err := inst.Data.WriteMarker(inst.Data.Path, marker); err != nil {
+	if err := inst.Data.TrustStart(marker, p.current.Proof.TrustedStart()); err != nil {
 		p.env.Log.Debug().Err(err).Msg("could not record the last start in the data directory; retrying")
 	}
 }
