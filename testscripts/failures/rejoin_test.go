@@ -1,9 +1,12 @@
 package failures
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -154,6 +157,16 @@ func TestCascadingStandbyIsComparedWithThePrimary(t *testing.T) {
 	})
 }
 
+// announceStart leaves a node's stored proof as a ramd does that has died while it started the server.
+func announceStart(c *cluster.Cluster, node string, at time.Time) error {
+	path := filepath.Join(c.StateDir(node), "wal-proof.json")
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, fmt.Appendf(nil, `{"starting_since":%d,%s`, at.UnixNano(), text[1:]), 0o600)
+}
+
 // Without the proof in ramd's directory, the data directory alone must show who has run a server on it.
 func TestStandbyRestartedAsAPrimaryAndWithoutAStoredProof(t *testing.T) {
 	t.Parallel()
@@ -169,11 +182,20 @@ func TestStandbyRestartedAsAPrimaryAndWithoutAStoredProof(t *testing.T) {
 	})
 	for i, test := range []struct {
 		name string
-		// hide changes postmaster.opts after the last manual start. ofRam is that file after ram's start.
+		// hide changes the evidence after the last manual start. ofRam is postmaster.opts after ram's start.
 		hide func(ofRam []byte) error
 	}{
-		{"the last start had exactly ram's options", func(ofRam []byte) error { return os.WriteFile(options, ofRam, 0o600) }},
-		{"postmaster.opts is lost too", func([]byte) error { return os.Remove(options) }},
+		{"the last start had exactly ram's options", func(ofRam []byte) error {
+			c.WipeRamd("b")
+			return os.WriteFile(options, ofRam, 0o600)
+		}},
+		{"postmaster.opts is lost too", func([]byte) error {
+			c.WipeRamd("b")
+			return os.Remove(options)
+		}},
+		{"ramd has died during a start with the same options", func(ofRam []byte) error {
+			return errors.Join(announceStart(c, "b", time.Now().Add(-time.Hour)), os.WriteFile(options, ofRam, 0o600))
+		}},
 	} {
 		c.Part("its own commits cause a clone and are kept, although "+test.name, func(t *testing.T) {
 			c.Stop("b")
@@ -195,7 +217,6 @@ func TestStandbyRestartedAsAPrimaryAndWithoutAStoredProof(t *testing.T) {
 			if err := test.hide(ofRam); err != nil {
 				t.Fatal(err)
 			}
-			c.WipeRamd("b")
 			before := c.LastEvent()
 			c.Start("b")
 			c.AwaitEvent(before, "clone node b", "a server that ram did not control")

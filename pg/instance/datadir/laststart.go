@@ -12,10 +12,10 @@ import (
 // https://www.postgresql.org/docs/current/storage-file-layout.html.
 const optionsFile = "postmaster.opts"
 
-// LastStart identifies the server that was last started on the data directory. Only the equality and the sign of the value
-// have a meaning. It is the modification time of postmaster.opts. If that file is missing, it is the negated time of the
-// control file, which every server updates, so that a removal of postmaster.opts cannot hide a later start. LastStart
-// returns an error if the directory cannot be read, or has neither file.
+// LastStart identifies the server that was last started on the data directory. The value is the modification time of
+// postmaster.opts, in nanoseconds since 1970. If that file is missing, it is the negated time of the control file, which
+// every server updates, so that a removal of postmaster.opts cannot hide a later start. LastStart returns an error if the
+// directory cannot be read, or has neither file.
 func (d *Dir) LastStart() (int64, error) { return d.lastStartIn(d.Path) }
 
 func (l *Location) lastStartIn(dir string) (int64, error) {

@@ -30,8 +30,8 @@ type storedProof struct {
 	SystemID   pg.SystemID  `json:"system_id"`
 	Generation uint64       `json:"generation"`
 	Proof      rejoin.Proof `json:"proof"`
-	// Starting is set while ramd starts the server.
-	Starting bool `json:"starting,omitempty"`
+	// StartingSince is the time, in nanoseconds since 1970, at which ramd began to start the server. It is zero afterwards.
+	StartingSince int64 `json:"starting_since,omitempty"`
 	// Writes is the WAL that a server without a grant has written, or nil if that is unknown.
 	Writes *pg.DivergedWAL `json:"writes,omitempty"`
 }
@@ -91,8 +91,8 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 	if err != nil {
 		return err
 	}
-	if p.current.Starting {
-		p.RecordStart(inst) // the host or ramd has failed during the start
+	if p.current.StartingSince != 0 {
+		p.recordInterruptedStart(inst, start)
 	}
 	host := nodeplan.ProofInput(a, *observed)
 	host.Start, host.Cloned, host.Granted = start, marker.Cloned, granted
@@ -196,7 +196,7 @@ func startedByRam(inst *instance.Instance) bool {
 // cannot attribute a server to ram if that server has already exited, as after a power failure.
 func (p *Prover) AnnounceStart(inst *instance.Instance) {
 	next := p.current
-	next.Starting = true
+	next.StartingSince = time.Now().UnixNano()
 	if err := p.setDurably(inst, next); err != nil {
 		// The start matters more. Without the record, a power failure during it only causes a comparison or a clone.
 		p.env.Log.Debug().Err(err).Msg("could not record the start of PostgreSQL")
@@ -206,13 +206,29 @@ func (p *Prover) AnnounceStart(inst *instance.Instance) {
 // RecordStart attributes the latest postmaster to ram, if it is the one that AnnounceStart has announced.
 func (p *Prover) RecordStart(inst *instance.Instance) {
 	next := p.current
-	next.Starting = false
+	next.StartingSince = 0
 	start, err := inst.Data.LastStart()
 	lostInPowerFailure := start > 0 && inst.Data.LastCommandLine() == "" // PostgreSQL does not flush the file
 	isAnnouncedStart := startedByRam(inst) || lostInPowerFailure
 	if err == nil && isAnnouncedStart {
 		next.Proof = next.Proof.Started(start)
 	}
+	p.set(inst, next)
+}
+
+// maxStartDelay is the time after AnnounceStart within which a postmaster normally writes postmaster.opts.
+const maxStartDelay = 30 * time.Second
+
+// recordInterruptedStart replaces RecordStart if the host or ramd has failed during the start. start is the directory's
+// LastStart.
+func (p *Prover) recordInterruptedStart(inst *instance.Instance, start int64) {
+	next := p.current
+	if time.Duration(start-next.StartingSince) <= maxStartDelay {
+		p.RecordStart(inst)
+		return
+	}
+	// An operator may have started this postmaster, with a copy of ram's options. If ram has, its WAL is merely checked.
+	next.StartingSince = 0
 	p.set(inst, next)
 }
 
