@@ -142,11 +142,11 @@ func TestCascadingStandbyIsComparedWithThePrimary(t *testing.T) {
 		}
 	})
 	c.Part("so does that WAL after the loss of the proof", func(t *testing.T) {
+		before := c.LastEvent() // the events require a quorum, which is lost while nodes c and d are stopped
 		relayOwnWAL()
 		if err := os.Remove(filepath.Join(c.StateDir("d"), "wal-proof.json")); err != nil {
 			t.Fatal(err)
 		}
-		before := c.LastEvent()
 		c.Start("d")
 		c.AwaitEvent(before, "clone node d", "a server that ram did not control")
 		c.Start("c")
