@@ -1,6 +1,8 @@
 package nodeplan
 
 import (
+	"time"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/state/rejoin"
@@ -49,4 +51,16 @@ func WithProof(a state.Assignment, host HostState, p rejoin.Proof) pg.DataDirect
 	d.Standing = p.StandingWith(host.Server)
 	d.ReceivedUpTo = p.ReceivedUpTo
 	return d
+}
+
+// maxStartDelay is the time within which a postmaster that ramd has announced normally writes postmaster.opts.
+const maxStartDelay = 30 * time.Second
+
+// MayBeAnnouncedStart reports whether a postmaster can be the one that ramd had announced when ramd or its host failed.
+// start is as in rejoin.Host, and announced is the time of the announcement, in nanoseconds since 1970.
+//
+// An operator may have started a later postmaster, with a copy of ram's options. If that postmaster is in fact ram's,
+// the only consequence is that its WAL is checked.
+func MayBeAnnouncedStart(start, announced int64) bool {
+	return time.Duration(start-announced) <= maxStartDelay
 }

@@ -216,18 +216,14 @@ func (p *Prover) RecordStart(inst *instance.Instance) {
 	p.set(inst, next)
 }
 
-// maxStartDelay is the time after AnnounceStart within which a postmaster normally writes postmaster.opts.
-const maxStartDelay = 30 * time.Second
-
 // recordInterruptedStart replaces RecordStart if the host or ramd has failed during the start. start is the directory's
 // LastStart.
 func (p *Prover) recordInterruptedStart(inst *instance.Instance, start int64) {
 	next := p.current
-	if time.Duration(start-next.StartingSince) <= maxStartDelay {
+	if nodeplan.MayBeAnnouncedStart(start, next.StartingSince) {
 		p.RecordStart(inst)
 		return
 	}
-	// An operator may have started this postmaster, with a copy of ram's options. If ram has, its WAL is merely checked.
 	next.StartingSince = 0
 	p.set(inst, next)
 }
