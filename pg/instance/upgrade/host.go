@@ -116,11 +116,17 @@ func (h *Host) read() (record, error) {
 		return record{}, fmt.Errorf("read the state of the major upgrade in %s: %w", h.workDir(), err)
 	}
 	// ramd may have died between the swap and its record. Once a server has run on the new directory, there is no way back.
-	isSwapped := r.Progress == pg.UpgradeIncomplete && r.Control != "" && datadir.VersionOf(h.dir.User, h.dir.Path) == r.To
-	if isSwapped && h.started(r) {
+	if r.Progress == pg.UpgradeIncomplete && h.isSwapped(r) && h.started(r) {
 		r.Progress = pg.UpgradeConverted
 	}
 	return r, nil
+}
+
+// isSwapped reports whether the new directory has replaced the old one. It stays true if the new directory is then moved
+// away or deleted, because a server may have run on it before.
+func (h *Host) isSwapped(r record) bool {
+	isBuilt := r.Control != ""
+	return isBuilt && !h.exists(h.newDir()) && datadir.VersionOf(h.dir.User, h.dir.Path) != r.From
 }
 
 // readRecordFile returns the zero value if the file does not exist.

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
@@ -436,7 +437,8 @@ func TestUpgradeOfStoppedServerWithoutChecksums(t *testing.T) {
 		"off events 1")
 }
 
-// An operator can start the new directory although ramd has died before it recorded the conversion.
+// An operator can start the new directory although ramd has died before it recorded the conversion. Both directories share
+// their relation files, so the old one must never return.
 func TestAnInterruptedConversionIsNotRevertedAfterAManualStart(t *testing.T) {
 	t.Parallel()
 	n := pgtest.New(t, "a")
@@ -451,10 +453,22 @@ func TestAnInterruptedConversionIsNotRevertedAfterAManualStart(t *testing.T) {
 	n = onVersion(t, n, to).MustStart(t)
 	exec(t, n, "DELETE FROM public.t")
 	n.MustStop(t)
-	pgtest.WantError(t, upgrade.New(n.Data).Revert(t.Context()), upgrade.ErrStarted)
-	if !wantProgress(t, n, pg.UpgradeConverted).Started {
-		t.Error("the server does not count as started")
+	wantNoWayBack := func(when string) {
+		t.Helper()
+		pgtest.WantError(t, upgrade.New(n.Data).Revert(t.Context()), upgrade.ErrStarted)
+		if !wantProgress(t, n, pg.UpgradeConverted).Started {
+			t.Errorf("%s, the server does not count as started", when)
+		}
 	}
+	wantNoWayBack("after the start")
+
+	// Abandon moves the new directory away first. An operator can do the same.
+	if _, err := n.Data.Kept.Retire(t.Context(), time.Now(), "the upgrade is rolled back"); err != nil {
+		t.Fatal(err)
+	}
+	wantNoWayBack("without the new directory")
+	must(t, upgrade.New(n.Data).Abandon(t.Context(), pgtest.Major(t), "the upgrade is rolled back"))
+	wantProgress(t, n, "")
 }
 
 // The standbys link files that they had before pg_upgrade ran, so they would lack any row that it added.
