@@ -93,6 +93,9 @@ func (p *planner) conversionFailure(node string) string {
 	switch local := p.local(node); {
 	case !idle:
 		// An action in progress may still change the result.
+	case report.Data.Standing == pg.WALUnproven:
+		// Such a standby does not start (S11). It would neither reach the last checkpoint, nor follow the new primary.
+		return state.UnprovenWAL
 	case local.Progress == pg.UpgradeConverted && report.Data.State != pg.DirAbsent:
 		// It has succeeded.
 	case local.Progress == pg.UpgradeIncomplete && local.Failure != "":
@@ -103,9 +106,6 @@ func (p *planner) conversionFailure(node string) string {
 		return report.Problem.Text
 	case report.Data.State == pg.DirAbsent:
 		return "its data directory is missing"
-	case report.Data.Standing == pg.WALUnproven:
-		// Such a standby does not start (S11), and so would never reach the last checkpoint.
-		return state.UnprovenWAL
 	case local.Progress != pg.UpgradeStopped:
 		// Its checkpoint is known only once it has stopped.
 	case local.Checkpoint == 0:

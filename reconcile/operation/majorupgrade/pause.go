@@ -147,7 +147,11 @@ func (p *planner) stopStandbys() *state.StateChange {
 // convertedCandidates returns the promotable standbys that have the data of the new system, sorted.
 func (p *planner) convertedCandidates() (names []string) {
 	for _, n := range p.standbys() {
-		if p.mayConfirm(n) && p.converted(n.Name) && p.Observed.Nodes[n.Name].Reachable {
+		view := p.Observed.Nodes[n.Name]
+		if view.Report.Data.Standing == pg.WALUnproven {
+			continue // a server has run on it without ram (S11)
+		}
+		if p.mayConfirm(n) && p.converted(n.Name) && view.Reachable {
 			names = append(names, n.Name)
 		}
 	}
