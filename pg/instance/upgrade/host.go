@@ -125,8 +125,16 @@ func (h *Host) read() (record, error) {
 // isSwapped reports whether the new directory has replaced the old one. It stays true if the new directory is then moved
 // away or deleted, because a server may have run on it before.
 func (h *Host) isSwapped(r record) bool {
-	isBuilt := r.Control != ""
-	return isBuilt && !h.exists(h.newDir()) && datadir.VersionOf(h.dir.User, h.dir.Path) != r.From
+	if r.Control == "" {
+		return false // the new directory was never complete
+	}
+	switch datadir.VersionOf(h.dir.User, h.dir.Path) {
+	case r.To:
+		return true
+	case r.From:
+		return false
+	}
+	return !h.exists(h.newDir())
 }
 
 // readRecordFile returns the zero value if the file does not exist.

@@ -136,18 +136,46 @@ func (h *Host) SetAside(attempt uint64) error {
 // Abandon leaves the host without a data directory, so that it can be cloned with the major version that the cluster now
 // runs, which is the argument current. A directory of any other major version is kept permanently, as by
 // datadir.KeptStore.Retire, because it may have writes that exist nowhere else (S7). The directory of the old version is
-// removed if it has been moved away. Abandon returns datadir.ErrRunning if a server is running.
+// removed if it has been moved away.
+//
+// Abandon returns datadir.ErrRunning if a server is running. It returns an error and removes nothing if the converted
+// directory has been lost, because the old one may then be the only copy of the data.
 func (h *Host) Abandon(ctx context.Context, current int, reason string) error {
-	if version := datadir.VersionOf(h.dir.User, h.dir.Path); version != 0 && version != current {
-		if err := h.dir.Change(h.dir.Staging.SaveLayout); err != nil {
+	r, err := h.read()
+	if err != nil {
+		return err
+	}
+	version := datadir.VersionOf(h.dir.User, h.dir.Path)
+	isLost := r.Progress == pg.UpgradeConverted && version == 0
+	if isLost && h.exists(h.oldDir()) {
+		return fmt.Errorf("the upgraded data directory is missing, so %s may be the only copy of the data: "+
+			"move it away, and the node is then cloned", h.oldDir())
+	}
+	if version != 0 && version != current {
+		if err := h.retire(ctx, r, reason); err != nil {
 			return err
 		}
-		if _, err := h.dir.Kept.Retire(ctx, time.Now().UTC(), reason); err != nil {
-			return err
-		}
-		h.dir.Failpoint("new version retired")
 	}
 	return h.CleanUp()
+}
+
+// retire removes the old directory, and then moves the data directory aside to keep it. In the opposite order, a kill
+// between these steps would look like the loss of the converted directory.
+func (h *Host) retire(ctx context.Context, r record, reason string) error {
+	err := h.dir.Change(func() error {
+		if err := errors.Join(h.dir.CheckStopped(), h.dir.Staging.SaveLayout()); err != nil {
+			return err
+		}
+		if r.Progress == "" {
+			return nil // no upgrade has an old directory here
+		}
+		return h.removeOldDir(r)
+	})
+	if err != nil {
+		return err
+	}
+	_, err = h.dir.Kept.Retire(ctx, time.Now().UTC(), reason)
+	return err
 }
 
 // CleanUp removes the bundle and the old data directory, including that directory's WAL and its files in tablespaces.
@@ -159,17 +187,25 @@ func (h *Host) CleanUp() error {
 		if err != nil || r.Progress == "" {
 			return err
 		}
-		notYetStarted := r.Progress == pg.UpgradeConverted && !h.started(r)
-		if r.Progress == pg.UpgradeIncomplete || notYetStarted {
-			return errors.New("the old data directory is kept until a server has run on the new one")
-		}
-		if err := errors.Join(h.removeTablespaces(h.oldDir(), r.From), h.removeWAL(h.oldDir())); err != nil {
-			return fmt.Errorf("remove the files of PostgreSQL %d: %w", r.From, err)
-		}
-		h.dir.Failpoint("old tablespaces removed")
-		if err := h.dir.Kept.Discard(h.oldDir()); err != nil {
-			return fmt.Errorf("remove the data directory of PostgreSQL %d: %w", r.From, err)
+		if err := h.removeOldDir(r); err != nil {
+			return err
 		}
 		return h.removeWorkDir()
 	})
+}
+
+// removeOldDir removes the old data directory with its WAL and its files in tablespaces, unless Revert may need it.
+func (h *Host) removeOldDir(r record) error {
+	notYetStarted := r.Progress == pg.UpgradeConverted && !h.started(r)
+	if r.Progress == pg.UpgradeIncomplete || notYetStarted {
+		return errors.New("the old data directory is kept until a server has run on the new one")
+	}
+	if err := errors.Join(h.removeTablespaces(h.oldDir(), r.From), h.removeWAL(h.oldDir())); err != nil {
+		return fmt.Errorf("remove the files of PostgreSQL %d: %w", r.From, err)
+	}
+	h.dir.Failpoint("old tablespaces removed")
+	if err := h.dir.Kept.Discard(h.oldDir()); err != nil {
+		return fmt.Errorf("remove the data directory of PostgreSQL %d: %w", r.From, err)
+	}
+	return nil
 }

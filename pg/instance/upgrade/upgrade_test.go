@@ -12,7 +12,6 @@ import (
 	"slices"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
@@ -462,12 +461,20 @@ func TestAnInterruptedConversionIsNotRevertedAfterAManualStart(t *testing.T) {
 	}
 	wantNoWayBack("after the start")
 
-	// Abandon moves the new directory away first. An operator can do the same.
-	if _, err := n.Data.Kept.Retire(t.Context(), time.Now(), "the upgrade is rolled back"); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.Mkdir(n.DataDir()+".ram-upgrade/data", 0o700))
+	wantNoWayBack("with a directory at the place of the conversion")
+	must(t, os.Remove(n.DataDir()+".ram-upgrade/data"))
+
+	must(t, os.RemoveAll(n.DataDir()))
 	wantNoWayBack("without the new directory")
-	must(t, upgrade.New(n.Data).Abandon(t.Context(), pgtest.Major(t), "the upgrade is rolled back"))
+
+	// The old directory is now the only copy on this host (S7).
+	abandon := func() error { return upgrade.New(n.Data).Abandon(t.Context(), pgtest.Major(t), "rolled back") }
+	if err := abandon(); err == nil {
+		t.Error("Abandon has succeeded without a new directory to keep")
+	}
+	must(t, os.Rename(n.DataDir()+".ram-old-version", n.DataDir()+".saved"))
+	must(t, abandon())
 	wantProgress(t, n, "")
 }
 
