@@ -52,6 +52,11 @@ func (h *Host) revert(ctx context.Context, r record) error {
 	// Either both renames of the conversion have happened, or only the first, which leaves no directory at path, or
 	// neither. In the first case, the record must show an incomplete upgrade before the directories are swapped back.
 	if datadir.VersionOf(as, path) == r.To {
+		if !h.exists(h.oldDir()) {
+			// The swap would hide the only directory of this host.
+			return fmt.Errorf("the old data directory %s is missing: put it back or, if another node has the data, "+
+				"move %s away for a clone", h.oldDir(), path)
+		}
 		files, err := h.dir.Conf.Read()
 		if err = errors.Join(err, h.write(r)); err != nil {
 			return err
@@ -148,8 +153,8 @@ func (h *Host) Abandon(ctx context.Context, current int, reason string) error {
 	version := datadir.VersionOf(h.dir.User, h.dir.Path)
 	isLost := r.Progress == pg.UpgradeConverted && version == 0
 	if isLost && h.exists(h.oldDir()) {
-		return fmt.Errorf("the upgraded data directory is missing, so %s may be the only copy of the data: "+
-			"move it away, and the node is then cloned", h.oldDir())
+		return fmt.Errorf("the upgraded data directory is missing, so %s may be the only copy of the data: put the "+
+			"upgraded one back or, if another node has the data, move the old one away for a clone", h.oldDir())
 	}
 	if version != 0 && version != current {
 		if err := h.retire(ctx, r, reason); err != nil {

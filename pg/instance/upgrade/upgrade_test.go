@@ -478,6 +478,29 @@ func TestAnInterruptedConversionIsNotRevertedAfterAManualStart(t *testing.T) {
 	wantProgress(t, n, "")
 }
 
+func TestRevertWaitsForDirectoriesThatWereMovedAway(t *testing.T) {
+	t.Parallel()
+	n := pgtest.New(t, "a")
+	must(t, n.Init(t.Context(), datadir.InitOptions{Generation: 1, Locale: "C", Files: pgtest.Files()}))
+	exec(t, n.MustStart(t), "CREATE TABLE public.t AS SELECT 1")
+	stop(t, n)
+	host := upgrade.New(n.Data)
+	must(t, host.Convert(t.Context(), targetFor(t, pgtest.Major(t), nil)))
+
+	for _, dir := range []string{n.DataDir(), n.DataDir() + ".ram-old-version"} {
+		must(t, os.Rename(dir, n.DataDir()+".saved"))
+		if err := host.Revert(t.Context()); err == nil {
+			t.Fatalf("Revert has succeeded without %s", dir)
+		}
+		must(t, os.Rename(n.DataDir()+".saved", dir))
+		if wantProgress(t, n, pg.UpgradeConverted).Started {
+			t.Fatalf("the failure without %s has changed the data directory", dir)
+		}
+	}
+	must(t, host.Revert(t.Context()))
+	wantSQL(t, n.MustStart(t), "TABLE public.t", "1")
+}
+
 // The standbys link files that they had before pg_upgrade ran, so they would lack any row that it added.
 func TestUpgradeFiresNoLoginTriggers(t *testing.T) {
 	t.Parallel()
