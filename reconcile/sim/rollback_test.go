@@ -329,6 +329,14 @@ func (w *World) RefuteWAL(name string) {
 	files.proof = files.proof.Refute("a test has refuted it")
 }
 
+// RunConverted leaves a converted data directory as after an operator has started and stopped its server.
+func (w *World) RunConverted(node string) {
+	w.byName[node].upgrade.Started = true
+	if node != w.Record.Primary {
+		w.RefuteWAL(node)
+	}
+}
+
 // A standby with WAL of its own cannot show that the primary has lost none, so some of these clusters need an operator.
 func TestAPowerFailureAfterAStandbyHasRunAlone(t *testing.T) {
 	for seed := range Seeds(t, 8) {

@@ -182,6 +182,63 @@ func TestALateStandbyWithUnprovenWALIsCloned(t *testing.T) {
 	}
 }
 
+// startedManually returns a cluster in which an operator has run the primary a and the standby b on the new version,
+// before the switch. The ramd of both nodes is down.
+func startedManually(t *testing.T, nodes string) *sim.World {
+	w := runningCluster(t, 1, nodes)
+	accept(t, w, withVersion(t, nodes, 18, time.Second))
+	runUntil(t, w, "the conversion", func() bool { return w.Versions()["a"] == 18 && w.Versions()["b"] == 18 })
+	for _, node := range []string{"a", "b"} {
+		w.InjectFault(sim.RamdDies, node)
+		w.RunConverted(node)
+	}
+	w.Rounds(30)
+	if !inPhase(w, "convert")() {
+		t.Fatalf("the conversion has ended before the manual start\n%s", w.Transcript(60))
+	}
+	return w
+}
+
+// Such servers may have acknowledged writes, which a rollback would discard.
+func TestAnUpgradeWhoseServersWereStartedManuallyIsCompleted(t *testing.T) {
+	for _, nodes := range []string{"a b w(witness)", "a b c", "a b c; async", "a b w(wal)"} {
+		for _, first := range []string{"a", "b"} {
+			t.Run(nodes+"/"+first+" returns first", func(t *testing.T) {
+				w := startedManually(t, nodes)
+				w.InjectFault(sim.RamdStarts, first)
+				if first == "b" {
+					w.Rounds(30) // the primary counts as lost
+					w.InjectFault(sim.RamdStarts, "a")
+				}
+				runUntil(t, w, "the decision", func() bool { return !inPhase(w, "convert")() })
+				if !inPhase(w, "start-primary")() {
+					t.Fatalf("the cluster has not switched\n%s", w.Transcript(60))
+				}
+				if slices.Contains(w.Record.Sync.Current.Members, "b") {
+					t.Error("node b is in the first sync set")
+				}
+				if op := upgradeEnded(t, w); op.Outcome != state.OutcomeDone {
+					t.Fatalf("%s: %s\n%s", op.Outcome, op.Message, w.Transcript(60))
+				}
+				wantVersion(t, w, 18)
+				acknowledgesWrites(t, w)
+			})
+		}
+	}
+}
+
+func TestAnOperatorCanRollBackAnUpgradeThatWasStartedManually(t *testing.T) {
+	const nodes = "a b c"
+	w := startedManually(t, nodes)
+	w.InjectFault(sim.RamdStarts, "b")
+	runUntil(t, w, "the advice", func() bool { return strings.Contains(w.PendingWork(), "set postgres.version back to 15") })
+	accept(t, w, parse(t, nodes))
+	runUntil(t, w, "the rollback", inPhase(w, "roll-back"))
+	if message := w.Record.ActiveOperation(majorupgrade.Name).Message; !strings.Contains(message, "started without ram are kept") {
+		t.Errorf("the message is %q", message)
+	}
+}
+
 func TestUpgradeSurvivesFaultsInEveryLayout(t *testing.T) {
 	for _, nodes := range upgradeLayouts {
 		t.Run(nodes, func(t *testing.T) {

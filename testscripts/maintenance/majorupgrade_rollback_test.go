@@ -9,7 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/monitor/status"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 	"github.com/ramhq/ram/testscripts/harness/workload"
 )
@@ -191,5 +193,46 @@ func TestMajorUpgradeKeepsAFallbackThatHasRunWithoutRam(t *testing.T) {
 	}
 	if version, _ := os.ReadFile(kept[0]); string(version) != "17\n" {
 		t.Errorf("the kept directory has the version %q, want 17", version)
+	}
+}
+
+// An operator ends the write pause with pg_ctl while ramd is down. A rollback would discard the commits since then.
+func TestMajorUpgradeKeepsTheCommitsOfServersThatWereStartedManually(t *testing.T) {
+	t.Parallel()
+	dataNodes, witnesses := []string{"a", "b"}, []string{"c", "d", "e"}
+	layout := cluster.Spec{Nodes: slices.Concat(dataNodes, witnesses), Witnesses: witnesses}
+	old, next := layout.OnMajor(t, 17), layout.OnMajor(t, 18)
+	c := cluster.NewHealthy(t, old)
+	reach := func(node string, progress pg.UpgradeProgress) {
+		c.Until(fmt.Sprintf("the upgrade of node %s is %s", node, progress), func() bool {
+			record, _ := os.ReadFile(c.DataDir(node) + ".ram-upgrade/upgrade.json")
+			return strings.Contains(string(record), string(progress))
+		})
+	}
+	c.Apply(next.String(), "--detach")
+	// Node b waits for pg_upgrade. Without a quorum, both nodes finish, but the cluster cannot switch.
+	reach("b", pg.UpgradeIncomplete)
+	c.Kill9(witnesses...)
+	reach("a", pg.UpgradeConverted)
+	reach("b", pg.UpgradeConverted)
+	c.Kill9(dataNodes...)
+	for _, node := range dataNodes {
+		c.PgCtl(node, "start", "-w", "-p", filepath.Join(next.BinDir, "postgres"), "-o", "-k "+filepath.Join(c.StateDir(node), "run"))
+	}
+	c.Psql("a", "SELECT pg_create_physical_replication_slot('ram_b', true)")
+	c.Psql("a", "CREATE TABLE confirmed AS SELECT 1")
+
+	c.Start("b", "c", "d")
+	c.Until("the upgrade waits for the primary", func() bool {
+		return strings.Contains(c.Ctl("plan", c.ApplyFile(next.String()), "-o", "json").Stdout, "may have accepted writes")
+	})
+	c.Start("a", "e")
+	c.Until("the upgrade is done", func() bool { return upgradeOperation(c).Outcome == state.OutcomeDone })
+	c.CheckHealthy()
+	checkServerVersion(t, c, "18", dataNodes...)
+	for _, node := range dataNodes {
+		if rows := c.Query(node, "SELECT count(*)::text FROM confirmed"); rows[0] != "1" {
+			t.Errorf("node %s has %s rows, want 1", node, rows[0])
+		}
 	}
 }

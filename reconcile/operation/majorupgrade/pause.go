@@ -21,8 +21,8 @@ const (
 // PauseLimit returns the time after which a phase of the write pause is abandoned.
 func PauseLimit(u *state.Upgrade) time.Duration { return max(pauseFactor*u.Pause, minPauseLimit) }
 
-// planConversion plans the phase in which the primary runs pg_upgrade and the standbys link their files. No server of
-// the new system starts in this phase, so every node can return to its old data directory.
+// planConversion plans the phase in which the primary runs pg_upgrade and the standbys link their files. ram starts no
+// server of the new system in this phase, so every node can return to its old data directory, unless an operator has.
 func (p *planner) planConversion() {
 	upgrade := &p.upgrade
 	primary := p.Record.Primary
@@ -30,7 +30,8 @@ func (p *planner) planConversion() {
 		p.abort(state.OutcomeCanceled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted))
 		return
 	}
-	if failure := p.failure(); failure != "" {
+	// Only an operator may discard writes (S2).
+	if failure := p.failure(); failure != "" && !p.mayHaveNewWrites() {
 		p.abort(state.OutcomeFailed, failure)
 		return
 	}
@@ -40,6 +41,14 @@ func (p *planner) planConversion() {
 		// The primary has stopped. The standbys can replay up to its checkpoint while pg_upgrade runs.
 		upgrade.Checkpoint = local.Checkpoint
 		step.Change = p.stopStandbys()
+	case p.hasRun(primary):
+		// There is no way back, so the standbys that are not ready follow later.
+		upgrade.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
+		step.Change = p.switchSystem()
+	case p.mayHaveNewWrites():
+		step.WaitingFor = fmt.Sprintf("ramd on node %s to respond, because PostgreSQL %d was started without ram and "+
+			"may have accepted writes; to discard those instead, set postgres.version back to %d",
+			primary, upgrade.To.Version, upgrade.From.Version)
 	case upgrade.Checkpoint != 0 && local.Progress == pg.UpgradeConverted:
 		upgrade.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
 		primaryReady := p.converted(primary) && upgrade.To.ID != upgrade.From.ID
@@ -51,6 +60,19 @@ func (p *planner) planConversion() {
 	}
 	p.Add(step)
 	p.addPausedSteps(step.ID)
+}
+
+// mayHaveNewWrites reports whether there is a sign that the new system has accepted writes before the switch.
+func (p *planner) mayHaveNewWrites() bool {
+	primary := p.Record.Primary
+	if p.hasRun(primary) {
+		return true
+	}
+	if view := p.Observed.Nodes[primary]; view.Reported && view.Reachable {
+		return false
+	}
+	// A standby that has run may have confirmed the commits of a primary whose ramd is still down.
+	return slices.ContainsFunc(p.standbys(), func(n spec.Node) bool { return p.hasRun(n.Name) })
 }
 
 // addPausedSteps adds the steps that upgrade the standbys, and the statistics step that follows the write pause.
@@ -177,14 +199,10 @@ func (p *planner) enoughConverted() bool {
 }
 
 // switchSystem returns the change that switches the cluster to the new system, and starts its primary in a new term.
-// The primary starts with a sync set of converted standbys, which have all earlier writes (S2).
 func (p *planner) switchSystem() *state.StateChange {
 	rec := p.Record
 	upgrade := &p.upgrade
-	var set state.SyncSet
-	if k := failover.AllSyncCandidates(p.Topology(), rec.Primary).K; k > 0 && p.neededStandbys() > 0 {
-		set = state.SyncSet{K: k, Members: p.Topology().SyncMembersAmong(rec.Primary, p.convertedCandidates())}
-	}
+	set := p.firstSyncSet()
 	upgrade.To.BinDir = p.Written.Postgres.BinDir
 	upgrade.Stage = state.UpgradeKeep
 	p.params.Start = p.Observed.Nodes[rec.Primary].Report.Data.Checkpoint
@@ -195,6 +213,20 @@ func (p *planner) switchSystem() *state.StateChange {
 	p.carrySlots(primary.Upgrade())
 	assign(change, primary)
 	return change
+}
+
+// firstSyncSet returns the sync set with which the new primary starts. Its members have all earlier writes (S2).
+func (p *planner) firstSyncSet() state.SyncSet {
+	primary := p.Record.Primary
+	k := failover.AllSyncCandidates(p.Topology(), primary).K
+	if k == 0 || p.neededStandbys() == 0 {
+		return state.SyncSet{}
+	}
+	if p.hasRun(primary) {
+		// The converted standbys may lack writes of the new system, so they join the set as after a clone.
+		return failover.BlockingIfEmpty(state.SyncSet{K: k}, primary)
+	}
+	return state.SyncSet{K: k, Members: p.Topology().SyncMembersAmong(primary, p.convertedCandidates())}
 }
 
 // carrySlots has a new primary that has not accepted writes yet create the logical slots that pg_upgrade has discarded.

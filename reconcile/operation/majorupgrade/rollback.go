@@ -24,8 +24,8 @@ func (p *planner) rollbackStep(reason string) operation.Step {
 	}
 }
 
-// abort plans a rollback before any server of the new system has run. No write is lost: the primary restarts with its
-// old data directory or, if its node has failed, is replaced by a failover.
+// abort plans a rollback before ram has run any server of the new system. No write of the old system is lost: the primary
+// restarts with its old data directory or, if its node has failed, is replaced by a failover.
 func (p *planner) abort(outcome state.Outcome, reason string) {
 	rec := p.Record
 	upgrade := &p.upgrade
@@ -40,8 +40,12 @@ func (p *planner) abort(outcome state.Outcome, reason string) {
 		change.Reset = p.reset(rec.Primary, state.UnusedSystem, p.params.Sync)
 		term++
 	}
-	change.Operation.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back, and no write was lost: %s",
-		upgrade.To.Version, reason)
+	effect := "no write was lost"
+	if slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool { return p.hasRun(n.Name) }) {
+		effect = "the data directories that were started without ram are kept"
+	}
+	change.Operation.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back, and %s: %s",
+		upgrade.To.Version, effect, reason)
 	change.Operation.Event = event(state.Warning, fmt.Sprintf("rolling back to PostgreSQL %d", upgrade.From.Version), reason)
 	primary := p.primaryOn(upgrade.From, rec.Primary, term, p.params.Sync.Current)
 	assign(change, primary)
