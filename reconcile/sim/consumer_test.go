@@ -124,6 +124,27 @@ func TestAClosedPrimaryOpensWithItsSlotOrReportsTheLoss(t *testing.T) {
 	}
 }
 
+// A new slot would begin after the writes of a server that an operator has started.
+func TestASlotIsLostIfTheUpgradedPrimaryWasStartedManually(t *testing.T) {
+	w := withConsumer(t, 1, "a")
+	next := *w.Record.Spec
+	next.Postgres.Version = 18
+	noError(t, w.Accept(&next))
+	w.runUntil(t, "the conversion", func() bool { return w.Versions()["a"] == 18 })
+	w.InjectFault(RamdDies, "a")
+	w.RunConverted("a")
+	w.InjectFault(RamdStarts, "a")
+
+	writes := len(w.acks.all) + 10
+	w.runUntil(t, "writes resume", func() bool { return len(w.acks.all) >= writes })
+	if problem := w.Record.Slots[0].Problem(); !strings.Contains(problem, "started without ram") {
+		t.Errorf("got the problem %q for the slot", problem)
+	}
+	if w.byName["a"].disk.logical.exists {
+		t.Error("the consumer can still use the slot")
+	}
+}
+
 func TestASessionFromBeforeThePromotionWouldMakeTheConsumerSkipWrites(t *testing.T) {
 	for seed := range uint64(20) {
 		w := withConsumer(t, seed, "a b c")

@@ -182,6 +182,9 @@ func TestALateStandbyWithUnprovenWALIsCloned(t *testing.T) {
 	}
 }
 
+// roundsUntilLost is more than two leases, after which a node that does not report counts as lost.
+const roundsUntilLost = 300
+
 // startedManually returns a cluster in which an operator has run the primary a and the standby b on the new version,
 // before the switch. The ramd of both nodes is down.
 func startedManually(t *testing.T, nodes string) *sim.World {
@@ -192,22 +195,23 @@ func startedManually(t *testing.T, nodes string) *sim.World {
 		w.InjectFault(sim.RamdDies, node)
 		w.RunConverted(node)
 	}
-	w.Rounds(30)
+	w.Rounds(roundsUntilLost)
 	if !inPhase(w, "convert")() {
-		t.Fatalf("the conversion has ended before the manual start\n%s", w.Transcript(60))
+		t.Fatalf("the conversion has ended without the primary\n%s", w.Transcript(60))
 	}
 	return w
 }
 
 // Such servers may have acknowledged writes, which a rollback would discard.
 func TestAnUpgradeWhoseServersWereStartedManuallyIsCompleted(t *testing.T) {
-	for _, nodes := range []string{"a b w(witness)", "a b c", "a b c; async", "a b w(wal)"} {
+	const keepsQuorum = "a b c v(witness) w(witness)"
+	for _, nodes := range []string{"a b w(witness)", "a b c", "a b c; async", "a b w(wal)", keepsQuorum} {
 		for _, first := range []string{"a", "b"} {
 			t.Run(nodes+"/"+first+" returns first", func(t *testing.T) {
 				w := startedManually(t, nodes)
 				w.InjectFault(sim.RamdStarts, first)
 				if first == "b" {
-					w.Rounds(30) // the primary counts as lost
+					w.Rounds(roundsUntilLost)
 					w.InjectFault(sim.RamdStarts, "a")
 				}
 				runUntil(t, w, "the decision", func() bool { return !inPhase(w, "convert")() })
@@ -234,9 +238,25 @@ func TestAnOperatorCanRollBackAnUpgradeThatWasStartedManually(t *testing.T) {
 	runUntil(t, w, "the advice", func() bool { return strings.Contains(w.PendingWork(), "set postgres.version back to 15") })
 	accept(t, w, parse(t, nodes))
 	runUntil(t, w, "the rollback", inPhase(w, "roll-back"))
-	if message := w.Record.ActiveOperation(majorupgrade.Name).Message; !strings.Contains(message, "started without ram are kept") {
+	if message := w.Record.ActiveOperation(majorupgrade.Name).Message; !strings.Contains(message, "started without ram is kept") {
 		t.Errorf("the message is %q", message)
 	}
+}
+
+func TestNoRollbackLeavesTheClusterWithoutData(t *testing.T) {
+	const nodes = "a b w(witness)"
+	w := startedManually(t, nodes)
+	w.InjectFault(sim.RamdStarts, "b")
+	runUntil(t, w, "the wait", func() bool { return strings.Contains(w.PendingWork(), "may have accepted writes") })
+	accept(t, w, parse(t, nodes))
+	w.InjectFault(sim.RamdStarts, "a")
+	w.Rounds(30)
+	if work := w.PendingWork(); !strings.Contains(work, "set postgres.version to 18 again") {
+		t.Fatalf("the plan shows %q\n%s", work, w.Transcript(60))
+	}
+	accept(t, w, withVersion(t, nodes, 18, time.Second))
+	upgradeEnded(t, w)
+	wantVersion(t, w, 18)
 }
 
 func TestUpgradeSurvivesFaultsInEveryLayout(t *testing.T) {

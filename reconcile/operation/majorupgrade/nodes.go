@@ -86,13 +86,6 @@ func (p *planner) converted(node string) bool {
 		data.SystemID == p.upgrade.To.ID
 }
 
-// hasRun reports whether a node has a converted data directory on which a server may have run. Before the switch, only
-// an operator starts such a server.
-func (p *planner) hasRun(node string) bool {
-	data := p.Observed.Nodes[node].Report.Data
-	return p.local(node).Started && data.State == pg.DirCluster && data.SystemID != p.upgrade.From.ID
-}
-
 // conversionFailure returns the reason why a node cannot complete the assigned conversion of its data directory, or an
 // empty string.
 func (p *planner) conversionFailure(node string) string {

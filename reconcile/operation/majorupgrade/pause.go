@@ -26,8 +26,8 @@ func PauseLimit(u *state.Upgrade) time.Duration { return max(pauseFactor*u.Pause
 func (p *planner) planConversion() {
 	upgrade := &p.upgrade
 	primary := p.Record.Primary
-	if wanted := p.Written.Postgres.Version; wanted != upgrade.To.Version {
-		p.abort(state.OutcomeCanceled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted))
+	if p.Written.Postgres.Version != upgrade.To.Version {
+		p.planCancellation()
 		return
 	}
 	// Only an operator may discard writes (S2).
@@ -46,9 +46,7 @@ func (p *planner) planConversion() {
 		upgrade.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
 		step.Change = p.switchSystem()
 	case p.mayHaveNewWrites():
-		step.WaitingFor = fmt.Sprintf("ramd on node %s to respond, because PostgreSQL %d was started without ram and "+
-			"may have accepted writes; to discard those instead, set postgres.version back to %d",
-			primary, upgrade.To.Version, upgrade.From.Version)
+		step.WaitingFor = p.describeNewWrites()
 	case upgrade.Checkpoint != 0 && local.Progress == pg.UpgradeConverted:
 		upgrade.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
 		primaryReady := p.converted(primary) && upgrade.To.ID != upgrade.From.ID
@@ -62,17 +60,17 @@ func (p *planner) planConversion() {
 	p.addPausedSteps(step.ID)
 }
 
-// mayHaveNewWrites reports whether there is a sign that the new system has accepted writes before the switch.
-func (p *planner) mayHaveNewWrites() bool {
-	primary := p.Record.Primary
-	if p.hasRun(primary) {
-		return true
+// planCancellation plans the conversion after the spec has ceased to request it.
+func (p *planner) planCancellation() {
+	if p.mayHaveNewWrites() && !p.hasOldData() {
+		// Each node that has run would set its directory aside, and none might be left to clone them from.
+		step := p.primaryStep()
+		step.WaitingFor = fmt.Sprintf("a node that can return to PostgreSQL %d; to continue the upgrade instead, "+
+			"set postgres.version to %d again", p.upgrade.From.Version, p.upgrade.To.Version)
+		p.Add(step)
+		return
 	}
-	if view := p.Observed.Nodes[primary]; view.Reported && view.Reachable {
-		return false
-	}
-	// A standby that has run may have confirmed the commits of a primary whose ramd is still down.
-	return slices.ContainsFunc(p.standbys(), func(n spec.Node) bool { return p.hasRun(n.Name) })
+	p.abort(state.OutcomeCanceled, fmt.Sprintf("the spec has PostgreSQL %d now", p.Written.Postgres.Version))
 }
 
 // addPausedSteps adds the steps that upgrade the standbys, and the statistics step that follows the write pause.
@@ -210,7 +208,12 @@ func (p *planner) switchSystem() *state.StateChange {
 	change.Upgrade.Switch = upgrade.To.ID
 	change.Reset = p.reset(rec.Primary, state.ConvertedData, state.SyncState{Current: set})
 	primary := p.primaryOn(upgrade.To, rec.Primary, rec.Term+1, set)
-	p.carrySlots(primary.Upgrade())
+	if p.hasRun(rec.Primary) && upgrade.From.Version < pg.SlotUpgradeVersion {
+		// pg_upgrade has discarded the slots. The consumers of new ones would miss the writes since then, without an error.
+		change.Reset.DiscardSlots = fmt.Sprintf("PostgreSQL %d was started without ram", upgrade.To.Version)
+	} else {
+		p.carrySlots(primary.Upgrade())
+	}
 	assign(change, primary)
 	return change
 }

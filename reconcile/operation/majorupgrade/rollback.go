@@ -41,8 +41,8 @@ func (p *planner) abort(outcome state.Outcome, reason string) {
 		term++
 	}
 	effect := "no write was lost"
-	if slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool { return p.hasRun(n.Name) }) {
-		effect = "the data directories that were started without ram are kept"
+	if p.mayHaveNewWrites() || slices.ContainsFunc(p.standbys(), func(n spec.Node) bool { return p.hasRun(n.Name) }) {
+		effect = "any data directory that was started without ram is kept"
 	}
 	change.Operation.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back, and %s: %s",
 		upgrade.To.Version, effect, reason)
